@@ -151,8 +151,9 @@ async fn only_authenticated_users_get_access() {
     }
 }
 
+/// Tests read-only access and cross-site requests. Also checks that a resubmitted action runs only once.
 #[tokio::test]
-async fn read_only_and_cross_site_actions_are_rejected_and_a_resubmitted_action_runs_once() {
+async fn unauthorized_admin_actions_are_rejected() {
     let admin = bus().await.admin();
     let router = &dashboard(admin.clone()).router();
     let read_only = &dashboard(admin.clone()).read_only().router();
@@ -195,12 +196,12 @@ async fn read_only_and_cross_site_actions_are_rejected_and_a_resubmitted_action_
     assert_eq!(refused.0, 422);
 }
 
+/// Also checks that view-only users see no payloads.
 #[tokio::test]
-async fn redacted_fields_reach_no_response_or_log_and_view_only_users_see_no_payload() {
+async fn redacted_fields_appear_in_no_response_or_log() {
     let router = &dashboard(bus().await.admin()).router();
     let file = tempfile::NamedTempFile::new().unwrap();
-    // The subscriber is global, because other test threads would otherwise disable the log call for
-    // this thread too.
+    // Use a global subscriber. With a thread-local one, other tests could make `tracing` cache a log call as disabled.
     tracing_subscriber::fmt()
         .with_max_level(tracing::Level::TRACE)
         .with_writer(file.reopen().unwrap())
@@ -244,7 +245,7 @@ async fn redacted_fields_reach_no_response_or_log_and_view_only_users_see_no_pay
 }
 
 #[tokio::test]
-async fn no_parameter_breaks_a_page() {
+async fn malformed_query_parameters_cause_no_server_error_or_html_injection() {
     let router = &dashboard(bus().await.admin()).router();
     for path in READABLE.replace("/save", "/plan").split(' ') {
         for value in [
@@ -268,8 +269,7 @@ async fn no_parameter_breaks_a_page() {
     assert_eq!(back.2["location"], "/ops");
 }
 
-/// A store that counts `server_time` calls, with which each dashboard refresh begins, and that can
-/// be made to hang.
+/// A store that can be made to hang. It counts dashboard refreshes by counting calls of `server_time`.
 #[derive(Clone)]
 struct Watched(MemoryStore, Arc<(AtomicUsize, AtomicBool)>);
 
@@ -291,8 +291,9 @@ impl EventStore for Watched {
     forward_store!(0, except server_time);
 }
 
+/// All viewers share one cached copy.
 #[tokio::test(start_paused = true)]
-async fn viewers_share_one_cached_overview_which_is_still_served_when_the_store_hangs() {
+async fn the_cached_overview_page_is_served_while_the_store_hangs() {
     let store = Watched(bus().await.store().clone(), Arc::default());
     let ((readings, hangs), router) = (&*store.1, &dashboard(Admin::over(store.clone())).router());
     let viewers =
@@ -326,7 +327,7 @@ async fn a_store_without_tables_shows_the_setup_command() {
 }
 
 #[tokio::test]
-async fn health_probes_need_no_sign_in_and_show_anonymous_callers_no_details() {
+async fn health_probes_answer_anonymous_callers_without_details() {
     let bus = bus().await;
     let router = &dashboard(bus.admin()).probes(&bus).router();
     assert_eq!(ask(router, "/health", &[], "").await.0, 503);
@@ -350,7 +351,7 @@ async fn the_metrics_route_serves_a_prometheus_registry() {
 }
 
 #[tokio::test]
-async fn cached_errors_are_redacted_for_each_viewers_access_level() {
+async fn cached_error_messages_are_redacted_according_to_the_access_level_of_the_viewer() {
     let router = &dashboard(bus().await.admin()).router();
     for path in ["/dead", "/handlers?id=mail"] {
         for who in [LOOK, TOKEN, LOOK] {
@@ -360,8 +361,9 @@ async fn cached_errors_are_redacted_for_each_viewers_access_level() {
     }
 }
 
+/// The delivery page also indents the nested JSON, whereas the raw payload keeps it as a string.
 #[tokio::test]
-async fn json_in_a_string_is_indented_and_redacted_and_stays_a_string_in_the_raw_payload() {
+async fn json_nested_in_a_payload_string_is_redacted() {
     let bus = bus().await;
     let about = r#"["{\"tag\":\"<i>\",\"token\":\"nightingale\"}","{broken","12"]"#;
     let event = Joined {

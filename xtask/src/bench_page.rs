@@ -94,7 +94,7 @@ fn render(template: &str, groups: &[Group]) -> Result<String, String> {
     Ok(lines.join("\n") + "\n")
 }
 
-/// One sentence on when and where most groups ran, and one for each difference.
+/// Describes when and where most benchmark groups ran, followed by the exceptions.
 fn runs(groups: &[Group]) -> String {
     let all = Vec::from_iter(groups.iter().map(|group| circumstances(&group.saved)));
     let usual = all
@@ -277,7 +277,7 @@ mod tests {
     use super::{PAGE, fill, load, number, page, two_digits};
     use crate::workspace;
 
-    /// The phrases of the root README that repeat a result, and the group of each.
+    /// The phrases in the root README that quote a benchmark result, each with its benchmark group.
     const HEADLINES: [(&str, &str); 11] = [
         (
             "postgres-headline-combined",
@@ -333,7 +333,7 @@ mod tests {
     }
 
     #[test]
-    fn the_committed_page_matches_the_saved_results() {
+    fn the_benchmark_page_matches_the_saved_results() {
         let committed: String = fs::read_to_string(workspace::root().join(PAGE)).unwrap();
         assert!(
             committed == page().unwrap(),
@@ -342,7 +342,7 @@ mod tests {
     }
 
     #[test]
-    fn the_readme_repeats_the_saved_results() {
+    fn the_figures_in_the_readme_match_the_saved_benchmark_results() {
         let readme: String = fs::read_to_string(workspace::root().join("README.md")).unwrap();
         let mut absent: Vec<String> = Vec::new();
         for (group, phrase) in HEADLINES {
@@ -359,7 +359,7 @@ mod tests {
     }
 
     #[test]
-    fn the_readme_quotes_the_benchmark_scenario_that_favours_relaybus_less() {
+    fn the_readme_quotes_the_lower_of_two_measured_speed_ratios() {
         let saved: Value = load("postgres-headline").unwrap();
         for name in [
             "relaybus",
@@ -401,7 +401,7 @@ mod tests {
     }
 
     #[test]
-    fn a_group_without_results_is_an_error() {
+    fn a_benchmark_group_without_results_is_an_error() {
         let error: String = load("unknown").unwrap_err().to_string();
         assert!(error.contains("run `cargo xtask bench unknown`"), "{error}");
     }
@@ -413,7 +413,7 @@ mod tests {
     }
 
     #[test]
-    fn large_numbers_are_rounded_and_grouped() {
+    fn large_numbers_are_rounded_and_get_thousands_separators() {
         assert_eq!(number(484.04), "484");
         assert_eq!(number(999.6), "1,000");
         assert_eq!(number(2_968.57), "2,970");

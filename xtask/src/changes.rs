@@ -113,7 +113,8 @@ pub(crate) const EXCHANGE_TESTS: &[Paths] = &[
     Path("tests/tests/exchange"),
     Path("tests/tests/exchange.rs"),
 ];
-/// Omits the code that the stores share, because a change to an unlisted file runs every release check.
+/// The code of the individual stores. Their shared code is deliberately unlisted, so changing it runs every release
+/// check.
 pub(crate) const STORES: &[Paths] = &[Group(POSTGRES), Group(MONGODB), Group(SQLITE)];
 /// The PostgreSQL store, its tests, and the conformance tests that all stores share.
 pub(crate) const POSTGRES_CONTRACT: &[Paths] = &[

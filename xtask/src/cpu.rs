@@ -84,7 +84,7 @@ mod tests {
     use super::{Duration, Process};
 
     #[test]
-    fn a_process_counts_its_own_time_and_that_of_its_ended_children() {
+    fn the_cpu_time_of_a_process_includes_its_exited_children() {
         let stat: &str = "7 (a (b) c) Z 1 7 7 0 -1 4194304 91 0 0 0 100 20 3000 4 20 0";
         let expected = Process {
             id: 7,

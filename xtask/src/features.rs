@@ -31,7 +31,7 @@ pub(crate) fn others() -> Outcome {
 }
 
 fn lint(commonest: bool) -> Outcome {
-    // Nothing is linked here, and each choice of features would compile librdkafka again.
+    // Skip building librdkafka for each feature set, because linting links nothing.
     let host: String = finished(Command::new("rustc").args(["--print", "host-tuple"]))?;
     let config: String = format!("target.{host}.rdkafka.rustc-link-lib=[]");
     let metadata: Value = metadata(&["--no-deps"])?;
@@ -102,7 +102,7 @@ fn choices(package: &Value) -> Vec<Choice> {
         return Vec::new();
     }
     let each = features.into_iter().map(|feature| match feature.as_str() {
-        // It compiles only once the application has chosen a bson version.
+        // This feature does not compile without a bson version, so select one.
         "mongodb-any-bson" => Some("_bson-2".to_owned()),
         _ => Some(feature.clone()),
     });

@@ -24,7 +24,7 @@ const DEBUG: &str = "-Cdebuginfo=2";
 const OPTIMIZED: &str = "-Copt-level=3";
 
 const MAX_DEBUG_LINES: usize = 50_000;
-/// An optimized build has its own copy of most generic functions, including those of sqlx's pool.
+/// Higher than the debug limit, because an optimized crate gets its own copy of most generic functions.
 const MAX_OPTIMIZED_LINES: usize = 200_000;
 const MAX_LINES_PER_EVENT: usize = 7_000;
 
@@ -72,7 +72,7 @@ pub(crate) fn check() -> Outcome {
 
 /// Builds the libraries if necessary, and returns the arguments with which `rustc` finds them.
 fn build_libraries() -> Result<Vec<String>, Box<dyn Error>> {
-    // Cargo selects the full suite's features only for a test target. This one is small.
+    // Build a small test target, so that the libraries get the same features as in `cargo xtask test`.
     let output = suites::build_one("postgres_counters")
         .arg("--message-format=json-render-diagnostics")
         .stderr(Stdio::inherit())
@@ -86,7 +86,7 @@ fn build_libraries() -> Result<Vec<String>, Box<dyn Error>> {
         .collect();
     let mut arguments = Vec::new();
     for name in LIBRARIES {
-        // A library may be built in two versions, or again with fewer features for the macros.
+        // Cargo may build a library several times. Pick the newest version with the most features.
         let file = messages
             .iter()
             .filter(|message| message["target"]["name"] == name)
@@ -144,7 +144,7 @@ fn instructions(ir: &str) -> usize {
 #[cfg(test)]
 mod tests {
     #[test]
-    fn labels_comments_and_debug_records_are_not_counted() {
+    fn only_instructions_count_toward_the_size_of_llvm_ir() {
         let ir = "; f\ndefine void @f() {\nstart:\n  %a = alloca i8\n    #dbg_declare(ptr %a)\n  ret void\n}\n!0 = !{}\n";
         assert_eq!(super::instructions(ir), 2);
     }

@@ -92,8 +92,9 @@ mod tests {
 
     use super::is_ours;
 
+    /// A leftover process runs a workspace executable and has the marker variable in its environment.
     #[test]
-    fn only_workspace_executables_with_the_marker_variable_count_as_leftover_processes() {
+    fn leftover_process_detection_ignores_unrelated_processes() {
         let target = Path::new("/project/target");
         let worker = Path::new("/project/target/debug/worker");
         let marked = b"PATH=/bin\0RELAYBUS_XTASK_RUN=7\0".as_slice();

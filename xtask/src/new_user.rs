@@ -115,7 +115,7 @@ mod tests {
     use super::{joined_blocks, use_checkout};
 
     #[test]
-    fn the_blocks_of_a_language_are_joined() {
+    fn markdown_code_blocks_in_the_same_language_are_concatenated() {
         let markdown = "```sh\nls\n```\n```rust,no_run\none\ntwo\n```\n```rust\nthree\n```\n";
         assert_eq!(
             joined_blocks(markdown, "rust").unwrap(),
@@ -125,7 +125,7 @@ mod tests {
     }
 
     #[test]
-    fn only_relaybus_dependencies_point_at_the_checkout() {
+    fn only_relaybus_dependencies_are_rewritten_to_local_paths() {
         let dependencies = r#"relaybus = { path = "../relaybus/relaybus" }
 relaybus-stores = { git = "https://example.org/relaybus", features = ["postgres"] }
 other = { path = "../other" }

@@ -134,7 +134,7 @@ mod tests {
     ];
 
     #[test]
-    fn a_complete_archive_passes() {
+    fn a_crate_archive_with_all_required_files_passes_the_check() {
         let source = "const A: &str = include_str!(\"../docs/a.md\");\n";
         assert_eq!(faults(&WHOLE, source), [""; 0]);
     }

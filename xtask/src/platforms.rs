@@ -15,8 +15,8 @@ use crate::{Outcome, child, workspace};
 
 const MSRV: &str = env!("CARGO_PKG_RUST_VERSION");
 const TARGETS: [&str; 2] = ["aarch64-apple-darwin", "x86_64-pc-windows-msvc"];
-/// Checked in addition to the default features, among which the CLI's enable every store. The other features only add
-/// adapters for PostgreSQL clients, or link Kafka to libraries of the target system.
+/// The features to check in addition to the defaults, which already include every store. Omits the PostgreSQL client
+/// adapters, and the Kafka features that need system libraries.
 const FEATURES: &str = "relaybus/cron,relaybus-testing/schema,relaybus-web/prometheus,\
     relaybus-transports/kafka,relaybus-transports/rabbitmq-tls";
 /// The examples that handle signals.
@@ -81,7 +81,7 @@ fn run_in_clone(toolchain: &Path, tally: &mut Tally) -> Outcome {
     // These are the defaults of Git for Windows.
     git.args(["-c", "core.autocrlf=true", "-c", "core.symlinks=false"]);
     finished(git.arg(workspace::root()).arg(&clone))?;
-    // Another user may be unable to read the target folder.
+    // Copy the executables, because the unprivileged user who runs them may be unable to read the target folder.
     for (name, executable) in build(toolchain, &clone)? {
         fs::copy(executable, folder.path().join(name))?;
     }
@@ -113,11 +113,12 @@ fn run_in_clone(toolchain: &Path, tally: &mut Tally) -> Outcome {
     Ok(notes.join("; "))
 }
 
-/// Builds the quickstart and the [`TESTS`] with the code that other systems use. Returns each name and executable.
+/// Builds the quickstart and the [`TESTS`] with the fallback code for non-Linux systems. Returns the name and path of
+/// each executable.
 fn build(toolchain: &Path, clone: &Path) -> Result<Vec<(String, PathBuf)>, Box<dyn Error>> {
     let output = cargo(toolchain, "build")
         .current_dir(clone)
-        // In one target folder, Cargo would confuse the clone's macros with those of the working tree.
+        // Use a separate target folder, or Cargo would confuse the clone's macros with those of the working tree.
         .env("CARGO_TARGET_DIR", workspace::target().join("platforms/clone"))
         .env("RELAYBUS_TEST_FALLBACKS", "1")
         .args([

@@ -28,7 +28,7 @@ use crate::{
 
 struct Part {
     name: &'static str,
-    /// What the part checks, for `--list`.
+    /// A description of this release check, which `--list` prints.
     checks: &'static str,
     /// With `--since`, this release check runs if one of these paths has changed.
     paths: &'static [Paths],
@@ -379,8 +379,8 @@ const NEED_NEWER_POSTGRES: [&str; 2] = [
 /// stream.
 const WAKES_TWICE: &str = "a_commit_wakes_once_or_not_at_all";
 
-/// The groups of the contract that also run during chunk migrations. A migration waits for open transactions and then blocks other
-/// commands, which stalls the cases that keep one open.
+/// The store tests that also run during MongoDB chunk migrations. Tests that keep a transaction open are left out,
+/// because a migration would wait for that transaction and block their other commands.
 const BESIDE_MIGRATIONS: [&str; 3] = [
     "with_faults::claim::",
     "with_faults::runs::",
@@ -633,7 +633,7 @@ fn beside_older_releases(tally: &mut Tally) -> Outcome {
     Servers::start(&["mongodb"])?.run(OLDER_RELEASES.map(suite).into(), tally)
 }
 
-/// The suites run one after another, because the load of one would lengthen the waits of the other.
+/// Runs the two regression suites one after another, so that neither distorts the other's timings.
 fn compared_and_bounded(tally: &mut Tally) -> Outcome {
     let servers = Servers::start(&[])?;
     let suites = [
@@ -659,7 +659,7 @@ mod tests {
     }
 
     #[test]
-    fn release_checks_are_selected_by_name_and_all_run_by_default() {
+    fn all_release_checks_run_unless_some_are_selected_by_name() {
         for part in PARTS {
             assert_eq!(selected(&[part.name], &[]), [part.name]);
         }
@@ -677,7 +677,7 @@ mod tests {
     }
 
     #[test]
-    fn changing_a_file_that_is_in_no_path_list_selects_every_check() {
+    fn changing_an_unclassified_file_selects_every_release_check() {
         for file in [
             "Cargo.lock",
             "new-crate/src/lib.rs",
@@ -689,7 +689,7 @@ mod tests {
     }
 
     #[test]
-    fn no_check_is_selected_if_nothing_or_only_an_exempt_file_changed() {
+    fn no_release_check_is_selected_without_a_relevant_change() {
         assert!(selected(&["--since", "main"], &[]).is_empty());
         assert!(selected_by("CHANGELOG.md").is_empty());
     }
@@ -713,7 +713,7 @@ mod tests {
     }
 
     #[test]
-    fn changing_postgres_attempt_code_or_network_tests_selects_the_network_check() {
+    fn changing_code_that_the_network_tests_depend_on_selects_those_tests() {
         for file in [
             "relaybus-stores/src/postgres/mod.rs",
             "relaybus/src/attempt/mod.rs",
@@ -732,7 +732,7 @@ mod tests {
     }
 
     #[test]
-    fn every_listed_path_exists() {
+    fn every_path_that_triggers_a_release_check_exists() {
         fn missing(entry: &Paths) -> Vec<&'static str> {
             match entry {
                 Path(path) if workspace::root().join(path).exists() => Vec::new(),

@@ -24,7 +24,7 @@ pub(crate) fn run(action: &str, names: &[&str]) -> Outcome {
     if let Some(name) = names.iter().find(|name| !known.contains(name)) {
         return Err(format!("unknown server `{name}`: expected {}", known.join(", ")).into());
     }
-    // The servers are useful without the libraries, so they start anyway.
+    // If installing the system libraries fails, only warn, because the servers do not need them.
     if action == "up"
         && let Err(error) = install_libraries()
     {

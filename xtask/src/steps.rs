@@ -181,8 +181,9 @@ mod tests {
         );
     }
 
+    /// Also checks that every failed step is named.
     #[test]
-    fn a_failure_stops_no_later_step_and_every_failing_step_is_named() {
+    fn later_steps_still_run_after_a_step_fails() {
         let mut steps = Steps::default();
         steps.step("lints", |_| Err("a warning".into()));
         steps.step("tests", counting(4, 2));

@@ -21,7 +21,7 @@ use crate::{Outcome, child, cpu, workspace};
 
 /// How many suites run at once.
 const WORKERS: usize = 3;
-/// The slowest suites start first, so that no worker is left with a long one at the end.
+/// The slowest suites. They start first, so that the run does not end with one long suite running alone.
 const SLOWEST: [&str; 9] = [
     "features",
     "mongodb",
@@ -52,8 +52,8 @@ const WITHOUT_UNIT_TESTS: [&str; 10] = [
     "two-services",
 ];
 
-/// Tests that run in the release gate instead of the full suite: the gate's part, the test target, and a filter for the tests'
-/// names. An empty filter selects the whole target.
+/// Tests that run only in `cargo xtask release`, as (release check, test target, test name filter). An empty filter
+/// selects the whole target.
 const GATED: [(&str, &str, &str); 31] = [
     ("pooler", "clients", "_with_prepared_statements"),
     ("pooler", "postgres", "pooled::contract::"),
@@ -209,7 +209,7 @@ pub(crate) fn remaining() -> Result<Vec<Suite>, Box<dyn Error>> {
 /// The servers that the environment names, or else new ones. Tests that inject faults into a server start their own.
 pub(crate) struct Servers {
     shared: Running,
-    /// One PostgreSQL server for each worker, because tests read the server's counters.
+    /// One PostgreSQL server for each concurrently running suite, because tests read server-wide counters.
     databases: Vec<Running>,
 }
 
@@ -285,7 +285,7 @@ struct Ended {
     name: String,
     tally: Tally,
     took: Duration,
-    /// Includes the worker's PostgreSQL server and the servers that the tests started, except those that detach themselves.
+    /// The suite's CPU time, including its PostgreSQL server and any non-daemon servers that its tests started.
     cpu: Duration,
     failure: Option<String>,
 }
@@ -395,7 +395,7 @@ mod tests {
     }
 
     #[test]
-    fn packages_excluded_from_the_unit_tests_have_none() {
+    fn no_package_with_unit_tests_is_excluded_from_the_unit_test_run() {
         let metadata = workspace::metadata(&["--no-deps"]).unwrap();
         let is_tested = |name: &str| {
             let mut packages = workspace::packages(&metadata).iter();
@@ -413,7 +413,7 @@ mod tests {
     }
 
     #[test]
-    fn only_targets_that_plain_cargo_test_runs_completely_are_left_out() {
+    fn a_test_target_is_skipped_only_if_cargo_test_already_runs_all_its_tests() {
         let test = |name: &str| json!({ "name": name, "kind": ["test"] });
         let on_a_server =
             json!({ "name": "postgres", "kind": ["test"], "required-features": ["postgres"] });

@@ -1,4 +1,4 @@
-//! The README's program runs, and the compiler error that the introductions quote is the real one.
+//! Tests that the README's program runs, and that the compiler error quoted in the docs is the real one.
 #![allow(
     clippy::disallowed_methods,
     clippy::unwrap_used,
@@ -50,7 +50,7 @@ async fn the_program_confirms_the_order_and_writes_its_invoice() {
 }
 
 #[test]
-fn the_quoted_error_is_the_one_in_the_trybuild_snapshot() {
+fn the_compiler_error_quoted_in_the_docs_matches_the_real_one() {
     let snapshot = read("ui-tests/tests/contract/fail/readme.stderr");
     assert_eq!(snapshot.matches("-->").count(), 1, "{snapshot}");
     let (error, _location) = snapshot.split_once("-->").unwrap();

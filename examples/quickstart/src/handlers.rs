@@ -21,9 +21,8 @@ use crate::events::{
 };
 use crate::tables::Ledger;
 
-// A service that knows its database takes `tx: &mut SqliteConnection` and runs its own SQL through
-// it. This program runs on every store, so its handlers take the transaction of any store, and
-// `Ledger` has the SQL.
+// These handlers must work on every store, so they take `AnyTransaction` and leave the SQL to `Ledger`. A service that
+// uses only SQLite would take `tx: &mut SqliteConnection` and run its SQL directly.
 
 #[consumer(Pushed, id = "activity.push", transactional)]
 async fn push(event: &Pushed, ledger: Ledger, tx: &mut AnyTransaction) -> Result {

@@ -187,7 +187,7 @@ fn build<S: EventStore>(
 ) -> relaybus::Result<RelayBus> {
     let dispatcher = DispatcherOptions::default()
         .enabled(runs_handlers)
-        // Both are short, so that a killed worker's deliveries are taken over quickly and retries start promptly.
+        // A short lease speeds up the takeover from a killed worker, and a short poll interval starts retries promptly.
         .lease("5s")
         .poll_interval("50ms");
     let builder = RelayBus::builder(store);

@@ -30,7 +30,8 @@ pub fn with_causes(error: BoxError) -> String {
 #[derive(Debug)]
 pub struct Progress {
     is_terminal: bool,
-    /// The longest line so far. Spaces erase it, because the classic Windows console prints escape sequences as text.
+    /// The width of the longest line so far. Lines are erased with this many spaces, because the classic Windows
+    /// console does not support escape sequences.
     columns: usize,
     shown: Instant,
 }

@@ -170,7 +170,7 @@ fn piped_output_shows_the_progress_and_report_without_escape_sequences() {
 }
 
 #[test]
-fn a_run_explains_its_dead_letters_and_prints_the_command_that_lists_them() {
+fn the_quickstart_explains_its_dead_letters_and_how_to_list_them() {
     let folder = Folder::new("explained");
     let text = folder.text(&["--store", "sqlite://my events.db"]);
     assert!(text.contains("dead letters are deliberate"), "{text}");
@@ -179,7 +179,8 @@ fn a_run_explains_its_dead_letters_and_prints_the_command_that_lists_them() {
         format!("cargo run -p relaybus-cli -- dead --store {quote}sqlite://my events.db{quote}\n");
     assert!(text.ends_with(&command), "{text}");
 
-    // Deleting the dead letters makes the next run's check fail. That run must not call the failure deliberate.
+    // Deleting the dead letters makes the final check fail. The output must then omit its usual note that the handler
+    // failures are deliberate.
     change(&folder.0.join("my events.db"), "DELETE FROM relaybus_dead");
     let mut again = folder.quickstart(&["--store", "sqlite://my events.db"]);
     let text = String::from_utf8(again.output().unwrap().stdout).unwrap();
@@ -470,8 +471,8 @@ fn the_import_resumes_after_repeated_kills() {
     });
 }
 
-/// Kills one run for each entry of `workers` while it imports and handles events, then lets a last
-/// run finish. `rows` counts the rows of a table.
+/// Starts and kills the quickstart once for each worker count in `workers`, and then lets it run to the end. `rows`
+/// counts the rows of a table.
 fn killed_again_and_again(
     folder: &Folder,
     workers: &[&str],

@@ -51,7 +51,7 @@ async fn a_repeated_payment_or_cancellation_publishes_only_one_event() {
 }
 
 #[tokio::test]
-async fn customers_owe_what_they_have_not_paid() {
+async fn a_customer_owes_the_total_of_their_unpaid_orders() {
     let test = Test::new(None).await;
     let [paid, _open] = [test.place(1).await, test.place(2).await];
     pay(test.shop(), Path(paid)).await.unwrap();
@@ -61,7 +61,7 @@ async fn customers_owe_what_they_have_not_paid() {
 }
 
 #[tokio::test]
-async fn a_failed_email_is_retried_and_a_rejected_email_is_dead_lettered() {
+async fn a_failed_email_is_retried_unless_the_provider_rejected_it() {
     for (first_status, mails, dead) in [
         (StatusCode::SERVICE_UNAVAILABLE, 1, 0),
         (StatusCode::UNPROCESSABLE_ENTITY, 0, 1),
@@ -140,7 +140,7 @@ async fn an_order_paid_just_after_its_timer_fired_is_not_cancelled() {
 }
 
 #[tokio::test]
-async fn duplicates_delays_and_lost_responses_change_nothing() {
+async fn duplicates_delays_and_lost_responses_do_not_change_balances_or_sent_messages() {
     let scenario = async |run: &Run| {
         let test = Test::with(None, Some(run)).await;
         let [paid, _open] = [test.place(1).await, test.place(2).await];

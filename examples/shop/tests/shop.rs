@@ -272,7 +272,8 @@ async fn wait_until<T>(what: &str, mut poll: impl AsyncFnMut() -> Option<T>) -> 
 fn server_url() -> Option<String> {
     let variable = |name: &str| std::env::var(name).ok().filter(|value| !value.is_empty());
     variable("RELAYBUS_TEST_POSTGRES_URL").or_else(|| {
-        // `cargo xtask services up` writes this file. A copy of the example needs only the variable.
+        // `cargo xtask services up` writes the server's address to this file. Remove this fallback if you copy the
+        // example.
         let user = variable("USER").or_else(|| variable("LOGNAME"));
         let folder = format!("relaybus-services-{}", user.as_deref().unwrap_or("tests"));
         std::fs::read_to_string(std::env::temp_dir().join(folder).join("postgres.address")).ok()

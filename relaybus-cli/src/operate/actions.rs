@@ -140,7 +140,7 @@ async fn act(
 ) -> Result<Outcome, Failure> {
     for handler in action.handlers() {
         if let Err(unknown) = admin.require_known(handler).await {
-            // Scripts read the plan of a dry run, so it is printed before the error.
+            // Print the dry run's JSON even for an unknown handler, because scripts parse it.
             if consent.dry_run && out.is_json {
                 out.json(&admin.plan(action).await?)?;
             }

@@ -50,8 +50,8 @@ pub(super) async fn ask(
         }
         Question::Workers { ended: false } => {
             let workers = admin.workers().await?;
-            // Read the time again, because the store reports a dead worker's lease as expiring at the time of the
-            // query.
+            // Read the current time after the query. With an earlier time, a dead worker's lease would appear to be
+            // still valid.
             let tables = self::tables(admin, out).await?;
             let mut text = tables.workers(&workers);
             text.line("").append(tables.sessions(&workers));

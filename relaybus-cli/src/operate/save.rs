@@ -27,8 +27,8 @@ impl Saved {
     }
 }
 
-/// Exports dead letters and prints the command that discards them. A dead letter is timestamped before its
-/// commit, so the discard could select more than were saved. The user must therefore compare the two counts.
+/// Exports dead letters and prints a command that discards them. That command may also match dead letters that
+/// committed during the export, so the user must check that it selects as many as were exported.
 pub(super) async fn run(
     admin: &Admin,
     selection: DeadLetters,

@@ -36,7 +36,7 @@ pub(super) async fn admin(options: &Options) -> Result<Admin> {
 pub(super) async fn verified(store: AnyStore, options: &Options) -> Result<Admin> {
     let admin = admin_over(store, options);
     match admin.verify().await {
-        // A wrong address is likelier than missing tables, and `setup` would create an empty store there.
+        // Missing tables usually mean a wrong address, so advise checking the address before running `setup`.
         Err(Error::Configuration { message, .. }) if is_missing(&message) => {
             let cause: &str = message.split(": call `setup`").next().unwrap_or_default();
             Err(Error::configuration(format!(
@@ -103,15 +103,15 @@ impl EventStore for LazyTimers {
         }
     }
 
-    /// Also checks for the timers table, because every dashboard page calls this method first. That check calls
-    /// `verify`, through which `store` discovers its other optional tables.
+    /// Returns the server's time, and also detects the store's optional tables, such as the timers table. Detection
+    /// happens here because every dashboard page calls this method first.
     async fn server_time(&self) -> Result<Option<Timestamp>> {
         let time = self.store.server_time().await?;
         drop(self.detected().await);
         Ok(time)
     }
 
-    /// An `Admin` begins a transaction only to cancel a timer.
+    /// Uses the store with timer support, because `Admin` needs a transaction only to cancel a timer.
     async fn begin(&self, options: &TransactionOptions) -> Result<AnyTransaction> {
         self.detected().await?.begin(options).await
     }
@@ -287,7 +287,7 @@ fn address(options: &Options) -> Option<String> {
     given.find_map(|address| Some(cleaned(&address)).filter(|address| !address.is_empty()))
 }
 
-/// Removes the line end and the quotes that an environment file leaves around a value, and lowers the scheme's case.
+/// Removes the newline and quotes that a `.env` file may leave around a URL, and lowercases the scheme.
 fn cleaned(address: &str) -> String {
     if std::path::Path::new(address).is_file() {
         return address.to_owned();

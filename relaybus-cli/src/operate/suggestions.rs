@@ -8,16 +8,16 @@ use relaybus::admin::words::shell_word;
 
 use super::arguments::Options;
 
-/// Replaces an address that may contain a secret. The shell rejects the command while the variable is unset, whereas a
-/// command without `--store` could act on another store that the environment names.
+/// The `--store` flag to suggest if the real address may contain a secret. The command fails until the user sets
+/// `STORE_URL`, so it cannot run on the wrong store by default.
 const SECRET_STORE: &str = r#"--store "${STORE_URL:?set it to your --store}" "#;
-/// Other parameters of a URL may be secret, such as `sslpassword` or MongoDB's `authMechanismProperties`.
+/// The URL parameters that are safe to print. Others, such as `sslpassword`, may be secret.
 const PUBLIC_PARAMETERS: [&str; 4] = ["mode", "sslmode", "replicaSet", "directConnection"];
 
 /// The flags of the running command, each followed by a space.
 static FLAGS: RwLock<String> = RwLock::new(String::new());
 
-/// Records the options that a pasted command would not get from the environment or by default.
+/// Records the flags that suggested commands must repeat to select the same store.
 pub(super) fn remember(options: &Options) {
     let mut flags = String::new();
     for (name, value, variable, default) in [
@@ -58,7 +58,7 @@ fn program() -> String {
     format!("relaybus {flags}")
 }
 
-/// The address is not parsed as a URL, because a malformed one can contain a password too.
+/// Whether `address` may contain a secret. Checks the raw text, because a malformed URL can contain a password too.
 fn may_contain_secret(address: &str) -> bool {
     let rest: &str = address.split_once("://").map_or(address, |(_, rest)| rest);
     let has_password = rest

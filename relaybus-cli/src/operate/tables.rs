@@ -231,7 +231,7 @@ pub(super) fn or_dash(value: Option<impl ToString>) -> String {
     value.map_or_else(|| "-".to_owned(), |value| value.to_string())
 }
 
-/// Draws one bar for the sum of every `together` values. Only a sum of zero gets the lowest bar.
+/// Sums `values` in groups of size `together`, and draws one bar per group. The lowest bar is reserved for zero.
 pub(super) fn sparkline(values: &[u64], together: usize) -> String {
     const BARS: [char; 8] = ['▁', '▂', '▃', '▄', '▅', '▆', '▇', '█'];
     let sums = values

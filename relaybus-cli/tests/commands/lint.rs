@@ -151,7 +151,7 @@ fn invalid_arguments_exit_with_code_2() {
 }
 
 #[test]
-fn this_workspace_is_clean() {
+fn the_lint_finds_no_violations_in_this_workspace() {
     let manifest = here("../Cargo.toml");
     let output = lint(
         RELAYBUS,

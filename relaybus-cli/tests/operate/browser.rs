@@ -105,8 +105,9 @@ fn an_expired_login_asks_to_sign_in_again() {
     browse(&Evening::on_sqlite(), "expired", "on");
 }
 
+/// Also checks that the dashboard rejects cross-site actions.
 #[test]
-fn pages_update_live_and_cross_site_actions_are_rejected() {
+fn dashboard_pages_update_live() {
     let evening = Evening::on_sqlite();
     browse(&evening, "live", "on");
     assert_eq!(
@@ -117,7 +118,7 @@ fn pages_update_live_and_cross_site_actions_are_rejected() {
 }
 
 #[test]
-fn an_interrupted_discard_is_abandoned_or_continued_by_its_number() {
+fn the_dashboard_can_abandon_or_continue_an_interrupted_discard_of_dead_letters() {
     let evening = Evening::on_sqlite();
     evening.bury_more(1_500);
     evening.interrupt_a_discard();
@@ -152,7 +153,7 @@ fn every_action(scripts: &str) {
 }
 
 #[test]
-fn the_incident_drill_is_resolved_with_only_the_keyboard() {
+fn an_operator_can_fix_a_simulated_incident_with_only_the_keyboard() {
     every_action("on");
 }
 

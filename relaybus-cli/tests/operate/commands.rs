@@ -76,7 +76,7 @@ fn commands_that_only_read_work_while_another_transaction_holds_the_write_lock()
         "hand-over search.reindex search.index --dry-run",
     ];
     for command in commands {
-        // Exit code 1 reports a problem of the deliveries, and 2 a failure of the command.
+        // Accept exit code 1, which means that the command ran and found a problem in the store.
         evening.sh(0, &format!("relaybus {command} || test $? = 1"));
     }
 }
@@ -113,8 +113,8 @@ fn drill(evening: &Evening) {
     crate::incidents::retries_are_shown_and_mended(evening);
 }
 
-/// Kills the CLI between the first and the last step of a requeue, while a worker handles what has
-/// been requeued. `block` keeps the requeue from finishing until its result is dropped.
+/// Kills the CLI in the middle of a requeue, while a worker handles the requeued deliveries. `block` returns a guard
+/// that keeps the requeue from finishing.
 fn killed_requeue<'a>(evening: &'a Evening, block: impl FnOnce() -> Blocker<'a>) {
     evening.bury_more(1_500);
     evening.services_are_back();
@@ -160,13 +160,14 @@ fn the_incident_drill_is_resolved_on_sqlite() {
 }
 
 #[test]
-fn a_trial_requeue_that_fails_again_exits_with_code_1() {
+fn requeuing_a_sample_of_dead_letters_exits_with_code_1_if_they_fail_again() {
     let line = "relaybus dead requeue billing.invoice --first 2 --yes";
     assert!(Evening::on_sqlite().sh(1, line).contains("0 done"));
 }
 
+/// The remaining dead letters can then be exported and discarded.
 #[test]
-fn an_interrupted_discard_can_be_abandoned_and_saved_dead_letters_discarded() {
+fn the_cli_can_abandon_an_interrupted_discard_of_dead_letters() {
     let evening = Evening::on_sqlite();
     evening.bury_more(1_000);
     let number = evening.interrupt_a_discard();
@@ -214,8 +215,9 @@ fn the_incident_drill_is_resolved_on_postgres() {
     });
 }
 
+/// Also checks that the completed upgrade can be finalized.
 #[test]
-fn the_printed_schema_upgrade_script_stops_at_a_failed_step_and_can_be_finalized() {
+fn the_schema_upgrade_script_stops_at_a_failed_step() {
     let database = TestDatabase::postgres();
     let (schema, variables) = (database.name(), variables_of(&database));
     let evening = Evening::on_sqlite();
@@ -320,7 +322,7 @@ fn hostile_data_is_printed_safely_and_redacted_fields_stay_hidden() {
 }
 
 #[test]
-fn the_printed_command_of_an_action_plans_the_same_action_in_a_shell() {
+fn an_admin_action_round_trips_through_its_printed_shell_command() {
     let evening = Evening::on_sqlite();
     let handler = HandlerId::new("it's odd").unwrap();
     subscribe(&evening, handler.as_str(), &["order.placed.v1"]);

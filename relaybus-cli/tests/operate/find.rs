@@ -1,4 +1,4 @@
-//! `relaybus find` on events with custom ids: it searches newest first, or else does not report a searched time range.
+//! Tests the order in which `relaybus find` searches events with custom ids, and the time range that it reports.
 
 use relaybus::Event;
 use relaybus_tests::database::TestDatabase;
@@ -42,17 +42,17 @@ fn is_searched_newest_first(evening: &Evening) {
 }
 
 #[test]
-fn sqlite_is_searched_newest_first() {
+fn the_find_command_searches_the_newest_events_first_on_sqlite() {
     is_searched_newest_first(&Evening::on_sqlite());
 }
 
 #[test]
-fn mongodb_is_searched_newest_first() {
+fn the_find_command_searches_the_newest_events_first_on_mongodb() {
     is_searched_newest_first(&evening_in(&TestDatabase::mongodb()));
 }
 
 #[test]
-fn find_on_postgres_does_not_report_a_searched_time_range() {
+fn a_partial_search_on_postgres_warns_that_newer_and_older_events_may_also_match() {
     let database = TestDatabase::postgres();
     let evening = evening_in(&database);
     let (text, json) = search(&evening);
@@ -66,7 +66,7 @@ fn find_on_postgres_does_not_report_a_searched_time_range() {
             .sh(0, "relaybus find needle --all")
             .contains("order-1000")
     );
-    // The scan ends at the newest event, whose time must not be reported as the oldest.
+    // `searchedBackTo` must be the time of the oldest event scanned, although this scan ends at the newest event.
     let all: String = evening.sh(0, "relaybus find needle --all --json 2>/dev/null");
     let all: Value = serde_json::from_str(&all).unwrap();
     let oldest: i64 = all["searchedBackTo"].as_i64().unwrap();

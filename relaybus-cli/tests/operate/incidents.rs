@@ -403,8 +403,9 @@ fn pasted_ids_are_accepted_despite_case_quotes_or_missing_hyphens() {
     );
 }
 
+/// Also checks that invalid URLs get specific errors.
 #[test]
-fn store_url_variants_are_accepted_and_invalid_urls_get_specific_errors() {
+fn the_cli_accepts_common_variants_of_a_store_url() {
     let evening = Evening::on_sqlite();
     for address in [
         "'sqlite://orders.db?mode=rwc'",

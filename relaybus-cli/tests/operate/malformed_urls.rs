@@ -50,7 +50,7 @@ async fn no_store_reveals_the_password() {
             output_of(MongoStore::connect(&url).await).await,
         ];
         leaks.extend(outputs);
-        // Without a host or an option, the text is an ordinary path.
+        // Test SQLite only with URLs that contain `@`. It treats the others as ordinary file paths.
         if url.contains('@') {
             leaks.push(output_of(SqliteStore::open(&url).await).await);
             leaks.push(output_of(async { SqliteStore::from_url(&url)?.build().await }.await).await);

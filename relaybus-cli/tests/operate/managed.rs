@@ -57,7 +57,7 @@ fn the_cli_connects_to_postgres_over_tls() {
 }
 
 #[tokio::test]
-async fn setup_warns_once_about_a_sequence_that_it_advances() {
+async fn the_setup_command_warns_once_when_it_repairs_a_reset_postgres_sequence() {
     let server = postgres::with_settings("fsync = off\n").unwrap();
     assert_eq!(relaybus("setup", server.address()), (true, String::new()));
     let mut connection: PgConnection = PgConnection::connect(server.address()).await.unwrap();

@@ -16,7 +16,7 @@ struct Requested {
 }
 
 #[test]
-fn status_and_explain_show_rate_limits_and_resume_ends_them() {
+fn the_cli_shows_a_rate_limit_until_an_operator_ends_it() {
     let evening = Evening::on_sqlite();
     evening.sh(0, "relaybus setup --scheduling");
     evening.runtime.block_on(async {

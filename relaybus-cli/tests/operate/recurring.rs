@@ -17,7 +17,7 @@ struct Due {
 }
 
 #[test]
-fn a_stopped_schedule_is_listed_and_does_not_fail_status() {
+fn a_stopped_cron_schedule_is_listed_but_not_reported_as_a_problem() {
     let evening = Evening::on_sqlite();
     let cli = |command: &str| evening.sh(0, &format!("relaybus {command} --store healthy.db"));
     cli("setup");

@@ -60,7 +60,7 @@ fn every_released_command_and_flag_is_accepted() {
 }
 
 #[test]
-fn the_lint_prints_every_released_json_field() {
+fn the_lint_keeps_the_json_fields_of_earlier_releases() {
     let package = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/fixtures/shop");
     for entry in lists::of_each_release("cli-lint-json.txt").iter().flatten() {
         let output = relaybus(entry.request.split(' '))
@@ -74,14 +74,14 @@ fn the_lint_prints_every_released_json_field() {
 }
 
 #[test]
-fn commands_on_a_store_print_every_released_json_field() {
+fn store_commands_keep_the_json_fields_of_earlier_releases() {
     for list in lists::of_each_release("cli-store-json.txt") {
         check_on(&Evening::on_sqlite(), &list);
     }
 }
 
 #[test]
-fn commands_on_a_store_with_opt_in_features_print_every_released_json_field() {
+fn json_output_for_optional_features_keeps_the_fields_of_earlier_releases() {
     for list in lists::of_each_release("cli-features-json.txt") {
         let evening: Evening = Evening::on_sqlite();
         let file = evening.folder.path().join("orders.db");
@@ -91,7 +91,7 @@ fn commands_on_a_store_with_opt_in_features_print_every_released_json_field() {
 }
 
 #[test]
-fn commands_on_a_store_with_limits_and_schedules_print_every_released_json_field() {
+fn json_output_for_limits_and_schedules_keeps_the_fields_of_earlier_releases() {
     for list in lists::of_each_release("cli-limits-json.txt") {
         let evening: Evening = Evening::on_sqlite();
         let file = evening.folder.path().join("orders.db");
@@ -103,7 +103,7 @@ fn commands_on_a_store_with_limits_and_schedules_print_every_released_json_field
 }
 
 #[test]
-fn commands_on_a_store_with_timers_print_every_released_json_field() {
+fn json_output_for_timers_keeps_the_fields_of_earlier_releases() {
     for list in lists::of_each_release("cli-timers-json.txt") {
         let evening = Evening::on_sqlite();
         let file = evening.folder.path().join("orders.db");
@@ -120,7 +120,7 @@ async fn set_timer(file: &Path) -> Result {
     publish.timer("trial:7").await.map(drop)
 }
 
-/// Leaves durable subscriptions, a rate limit, a parked key, and an event that `search.index` has missed.
+/// Creates durable subscriptions, a rate limit, a parked key, and an event that the handler `search.index` missed.
 async fn use_features(file: &Path) -> Result {
     let store: SqliteStore = SqliteStore::builder(file).scheduling(true).build().await?;
     store.setup().await?;

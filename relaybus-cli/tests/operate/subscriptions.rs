@@ -19,7 +19,7 @@ use crate::terminal::Terminal;
 #[event("parcel.shipped.v1")]
 struct Shipped {}
 
-/// Stores ready subscriptions, as a worker that has since been removed would have left them.
+/// Stores durable subscriptions for `handler` without starting a worker, to simulate a removed handler.
 pub(crate) fn subscribe(evening: &Evening, handler: &str, event_types: &[&str]) {
     let subscriptions: Vec<Subscription> = add_unconfirmed(evening, handler, event_types);
     let store: SqliteStore = open(evening);
@@ -93,7 +93,7 @@ fn a_subscription_lists_only_the_workers_that_take_its_event_type() {
 }
 
 #[test]
-fn a_handler_with_only_a_subscription_is_shown_and_handed_over_like_any_other() {
+fn the_cli_accepts_a_handler_that_has_a_subscription_but_no_workers_or_deliveries() {
     let evening = Evening::on_sqlite();
     subscribe(&evening, "legacy.export", &["order.placed.v1"]);
     let fields = |id: &str| -> Vec<String> {
@@ -113,7 +113,7 @@ fn a_handler_with_only_a_subscription_is_shown_and_handed_over_like_any_other() 
 }
 
 #[test]
-fn a_backfill_prints_its_progress_also_when_it_is_continued() {
+fn new_and_resumed_backfills_print_their_progress() {
     let evening = Evening::on_sqlite();
     subscribe(&evening, "legacy.export", &["order.placed.v1"]);
     let blocker = Blocker::sqlite(&evening);
@@ -143,8 +143,9 @@ fn a_backfill_prints_its_progress_also_when_it_is_continued() {
     );
 }
 
+/// The missed events are reported as the first problem.
 #[test]
-fn events_that_a_handler_missed_are_reported_first_and_relaybus_top_backfills_them() {
+fn the_terminal_ui_can_backfill_events_that_a_handler_missed() {
     let evening = Evening::on_sqlite();
     let store: SqliteStore = open(&evening);
     let worker = |is_durable: bool| {

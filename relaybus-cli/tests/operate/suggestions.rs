@@ -3,7 +3,7 @@
 use crate::incident_drill::Evening;
 
 #[test]
-fn a_suggested_command_runs_on_the_store_that_the_flag_named() {
+fn a_suggested_command_uses_the_same_store_as_the_original_command() {
     let evening = Evening::on_sqlite();
     let sh = |line: &str| evening.sh(0, &format!("export RELAYBUS_STORE=other.db; {line}"));
     let text = sh("relaybus dead billing.invoice --store 'sqlite://orders.db?mode=rwc'");

@@ -54,8 +54,9 @@ impl Drop for Terminal<'_> {
     }
 }
 
+/// To confirm a large discard, the user must type the number of dead letters.
 #[test]
-fn an_action_asks_for_confirmation_and_a_large_discard_requires_typing_its_count() {
+fn an_admin_action_asks_for_confirmation() {
     let (evening, discard) = (
         Evening::on_sqlite(),
         "relaybus dead discard billing.invoice",
@@ -71,7 +72,7 @@ fn an_action_asks_for_confirmation_and_a_large_discard_requires_typing_its_count
 }
 
 #[test]
-fn the_incident_drill_is_resolved_with_relaybus_top() {
+fn an_operator_can_fix_a_simulated_incident_in_the_terminal_ui() {
     let evening = Evening::on_sqlite();
     evening.services_are_back();
     let terminal = Terminal::run(&evening, "relaybus top");
@@ -83,7 +84,7 @@ fn the_incident_drill_is_resolved_with_relaybus_top() {
     );
     terminal.press(&["R"], "Requeue? [y/N]");
     terminal.press(&["n"], "NEEDS ATTENTION  3");
-    // The second problem is solved first, after which the selection must go to the first remaining one.
+    // Fix the second problem first. The selection must then move to the top of the list.
     terminal.press(&["j"], "H hand over");
     for (key, outcome, left) in [
         ("H", "18 handed over", "R requeue  w details"),
@@ -106,7 +107,7 @@ fn the_incident_drill_is_resolved_with_relaybus_top() {
 }
 
 #[test]
-fn relaybus_top_shows_every_tab_in_read_only_mode_without_colour() {
+fn the_terminal_ui_shows_every_tab_in_read_only_mode_without_colour() {
     let evening = Evening::on_sqlite();
     evening.turn_hostile();
     let terminal = Terminal::run(&evening, "NO_COLOR=1 relaybus top --read-only");

@@ -50,8 +50,9 @@ fn json(evening: &Evening, command: &str) -> Value {
     serde_json::from_str(&cli(evening, 0, &format!("{command} --json"))).unwrap()
 }
 
+/// Also checks that `setup` creates the timers table.
 #[test]
-fn setup_creates_the_timers_table_and_the_timers_command_paginates() {
+fn the_timers_command_lists_timers_in_pages() {
     let evening = &Evening::on_sqlite();
     cli(evening, 0, "setup");
     assert!(!cli(evening, 0, "setup --print").contains("relaybus_timers"));
@@ -87,8 +88,9 @@ fn setup_creates_the_timers_table_and_the_timers_command_paginates() {
     cli(evening, 0, "status");
 }
 
+/// Cancelling requires confirmation, and is recorded in the audit log.
 #[test]
-fn an_overdue_timer_is_reported_and_a_cancel_is_confirmed_and_audited() {
+fn the_cli_reports_an_overdue_timer_until_it_is_cancelled() {
     let evening = &Evening::on_sqlite();
     cli(evening, 0, "setup --timers");
     set(
@@ -124,7 +126,7 @@ fn an_overdue_timer_is_reported_and_a_cancel_is_confirmed_and_audited() {
 }
 
 #[test]
-fn a_dashboard_that_starts_before_its_store_is_usable_shows_timers() {
+fn the_dashboard_shows_timers_even_if_it_started_before_the_store_was_set_up() {
     let evening = &Evening::on_sqlite();
     std::fs::write(evening.folder.path().join("timers.db"), "").unwrap();
     let mut web = evening.command(env!("CARGO_BIN_EXE_relaybus"));

@@ -157,7 +157,7 @@ fn sends_and_receives_are_counted() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn gauges_follow_the_backlog_and_are_absent_while_it_is_unknown() {
+async fn backlog_gauges_are_exported_only_while_the_backlog_size_is_known() {
     let meters = Meters::new();
     let gauges = || {
         let gauges = names::METRICS
@@ -201,7 +201,7 @@ async fn gauges_follow_the_backlog_and_are_absent_while_it_is_unknown() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_rate_limit_is_counted_while_it_lasts() {
+async fn the_rate_limit_gauge_counts_only_active_rate_limits() {
     let meters = Meters::new();
     let limit = async |_: Envelope<Placed>, _| -> relaybus::Result {
         Err(relaybus::Error::rate_limited(

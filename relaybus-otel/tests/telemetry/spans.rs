@@ -134,7 +134,7 @@ fn an_invalid_tracestate_breaks_neither_the_publish_nor_the_trace() {
 }
 
 #[test]
-fn another_propagator_carries_baggage() {
+fn opentelemetry_baggage_reaches_handlers_if_a_baggage_propagator_is_configured() {
     let caller = Context::new().with_baggage([KeyValue::new("tenant", "acme")]);
     let (telemetry, _) = traced();
     assert!(handle(&telemetry, caller.clone(), &[]).baggage().is_empty());
@@ -151,7 +151,7 @@ fn a_dropped_span_is_recorded_as_cancelled() {
 }
 
 #[test]
-fn without_a_provider_nothing_is_added_to_an_event() {
+fn events_get_no_trace_headers_without_a_tracer_provider() {
     let span = Telemetry::global().tracer().publish(&[Placed::TYPE]);
     assert_eq!(span.headers(), []);
 }

@@ -14,7 +14,7 @@ use super::{
 };
 
 #[tokio::test]
-async fn a_mistyped_handler_is_an_error_on_every_route() {
+async fn a_mistyped_handler_id_is_an_error_on_every_endpoint() {
     let router: &Router = &dashboard(bus().await.admin()).router();
     let paths: &str = "/handlers?id=maill /figures?id=maill /deliveries?handler=maill /dead?handler=maill /keys?handler=maill \
         /save?handler=maill /delivery?id=maill%23e-1 /plan?backfill=maill /api/v1/errors?handler=maill \
@@ -71,7 +71,7 @@ async fn every_error_of_the_api_is_json() {
 }
 
 #[tokio::test]
-async fn links_keep_the_prefix_that_a_proxy_has_removed() {
+async fn links_include_the_path_prefix_of_a_reverse_proxy() {
     let bus = bus().await;
     let (plain, fixed): (Router, Router) = (
         dashboard(bus.admin()).router(),
@@ -105,7 +105,7 @@ async fn links_keep_the_prefix_that_a_proxy_has_removed() {
 }
 
 #[tokio::test]
-async fn a_discard_applies_or_rejects_each_filter_instead_of_ignoring_it() {
+async fn discarding_dead_letters_never_silently_ignores_a_filter() {
     let router: &Router = &dashboard(bus().await.admin()).router();
     let discard = Action::Discard {
         selection: DeadLetters::of(HandlerId::from_static("mail")),
@@ -125,7 +125,7 @@ async fn a_discard_applies_or_rejects_each_filter_instead_of_ignoring_it() {
             .await
             .contains("1 dead letter of mail")
     );
-    // The value is redacted, so the count must not reveal it.
+    // Filtering by a redacted value must match nothing, or a user could confirm a guess of that value.
     assert!(
         page(router, &format!("{path}&message=nightingale"))
             .await

@@ -14,8 +14,9 @@ struct Requested {
     tenant: String,
 }
 
+/// Also checks that the tenant's name is HTML-escaped.
 #[tokio::test]
-async fn a_rate_limit_is_html_escaped_and_ending_it_needs_full_access() {
+async fn only_users_with_full_access_can_end_a_rate_limit() {
     let send = Handler::new(
         "send",
         async |_: Envelope<Requested>, _| -> relaybus::Result {

@@ -14,7 +14,7 @@ struct Due {
 }
 
 #[tokio::test]
-async fn the_overview_shows_the_next_tick_until_the_schedule_has_stopped() {
+async fn the_overview_page_shows_when_an_active_cron_schedule_fires_next() {
     let clock = |time: &str| VirtualClock::starting_at(time.parse().unwrap());
     let nightly = Recurring::new("nightly", cron!("30 2 * * *", "Europe/Berlin"), |tick| {
         Due { tick }

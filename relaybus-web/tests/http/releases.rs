@@ -24,14 +24,14 @@ struct Text {
 struct Booked {}
 
 #[tokio::test]
-async fn every_released_route_responds_with_its_status_and_fields() {
+async fn http_endpoints_keep_the_status_codes_and_fields_of_earlier_releases() {
     for list in lists::of_each_release("routes.txt") {
         check_on(bus().await, list).await;
     }
 }
 
 #[tokio::test]
-async fn every_released_route_shows_the_fields_of_opt_in_features() {
+async fn responses_about_optional_features_keep_the_fields_of_earlier_releases() {
     for list in lists::of_each_release("routes-features.txt") {
         let bus: RelayBus<MemoryStore> = bus().await;
         use_features(bus.store().clone()).await.unwrap();
@@ -40,7 +40,7 @@ async fn every_released_route_shows_the_fields_of_opt_in_features() {
 }
 
 #[tokio::test]
-async fn every_released_route_shows_the_fields_of_limits_and_schedules() {
+async fn responses_about_limits_and_schedules_keep_the_fields_of_earlier_releases() {
     for list in lists::of_each_release("routes-limits.txt") {
         let bus: RelayBus<MemoryStore> = bus().await;
         let worker = limits::start_worker(bus.store().clone()).await.unwrap();
@@ -50,7 +50,7 @@ async fn every_released_route_shows_the_fields_of_limits_and_schedules() {
 }
 
 #[tokio::test]
-async fn every_released_route_shows_the_fields_of_timers() {
+async fn responses_about_timers_keep_the_fields_of_earlier_releases() {
     for list in lists::of_each_release("routes-timers.txt") {
         let store = MemoryStore::new().timers(true);
         let bus = RelayBus::builder(store).build().unwrap();

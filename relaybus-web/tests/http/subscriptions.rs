@@ -66,8 +66,9 @@ async fn assert_listed_as_text(router: &Router) {
     }
 }
 
+/// Also checks that the handler id is HTML-escaped.
 #[tokio::test]
-async fn a_retired_handler_is_html_escaped_and_unsubscribing_it_needs_full_access() {
+async fn only_users_with_full_access_can_unsubscribe_a_removed_handler() {
     let store = MemoryStore::new();
     let retired = worker(&store, "<i>old", true);
     retired.start().await.unwrap();

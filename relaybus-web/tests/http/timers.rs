@@ -39,8 +39,9 @@ fn after<'a>(html: &'a str, start: &str) -> &'a str {
     html.split_once(start).unwrap().1.split('"').next().unwrap()
 }
 
+/// Also checks that the timer's name is HTML-escaped.
 #[tokio::test]
-async fn a_timer_is_html_escaped_and_its_button_cancels_it() {
+async fn a_timer_can_be_cancelled_from_the_dashboard() {
     let bus = bus_with(&["<i>trial\r\n\u{202e}&".to_owned()]).await;
     let router: &Router = &dashboard(bus.admin()).router();
     assert!(page(router, "").await.contains(MENU));
@@ -89,7 +90,7 @@ async fn the_timer_list_is_paginated_in_html_and_json() {
 }
 
 #[tokio::test]
-async fn an_overdue_timer_links_to_the_list() {
+async fn the_warning_about_an_overdue_timer_links_to_the_timers_page() {
     let bus = bus_with(&["<i>trial".to_owned()]).await;
     let later = bus.admin().clock(clock("2027-01-02T12:05:00Z"));
     let html: String = page(&dashboard(later).router(), "").await;

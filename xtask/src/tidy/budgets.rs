@@ -1,4 +1,4 @@
-//! Checks project-wide measures, such as the size of import cycles, against budgets that may only go down.
+//! Checks code metrics, such as the size of import cycles, against limits that must never be raised.
 
 use super::finding::Finding;
 use super::source::{Source, words};
@@ -126,12 +126,12 @@ places that write out every method of a store = 0
 ";
 
     #[test]
-    fn measures_within_their_budgets_pass() {
+    fn code_metrics_within_their_limits_pass() {
         assert_eq!(failures(ENOUGH, ""), [""; 0]);
     }
 
     #[test]
-    fn a_measure_fails_if_its_budget_is_exceeded_or_missing() {
+    fn a_code_metric_fails_the_check_if_its_limit_is_exceeded_or_undefined() {
         assert_eq!(
             failures(&ENOUGH.replace("relaybus = 2", "relaybus = 1"), ""),
             ["names at the root of relaybus"]

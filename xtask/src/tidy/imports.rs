@@ -14,7 +14,7 @@ type Path = Vec<String>;
 #[derive(Default)]
 struct Module {
     names: BTreeSet<String>,
-    /// Re-exports by name; `*` has the globs.
+    /// Re-exports by name. Glob re-exports are stored under `*`.
     exports: BTreeMap<String, Vec<Path>>,
     needs: Vec<Path>,
 }
@@ -309,7 +309,7 @@ mod tests {
     }
 
     #[test]
-    fn a_name_is_followed_to_the_file_that_defines_it() {
+    fn an_import_cycle_is_detected_through_re_exports() {
         let files = [
             ("lib.rs", "pub use bus::Bus;\n"),
             ("bus/mod.rs", "mod face;\npub use face::*;\n"),
@@ -336,7 +336,7 @@ mod tests {
     }
 
     #[test]
-    fn hidden_re_exports_are_not_counted() {
+    fn re_exports_hidden_from_rustdoc_do_not_count_as_public_names() {
         let text = "#[doc(hidden)]\n#[allow(\n    deprecated\n)]\npub use a::{B, c::{D}};\npub use e::F;\n";
         let names = exported_names(&Source::parse("lib.rs", text));
         assert_eq!(names.into_iter().collect::<Vec<_>>(), ["F"]);

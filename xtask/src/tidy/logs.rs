@@ -28,7 +28,7 @@ const SPANS: [&str; 6] = [
 ];
 const WRAPPER: &str = "Escaped";
 
-/// Checks the log macros of one file. `text` is the file itself, because `source` has no strings.
+/// Checks the log macros of one file. Needs the original `text`, because string literals are blanked out in `source`.
 pub(crate) fn check(source: &Source, text: &str, findings: &mut Vec<Finding>) {
     if !source.path.starts_with("relaybus") || source.path.split('/').nth(1) != Some("src") {
         return;
@@ -133,7 +133,7 @@ mod tests {
     }
 
     #[test]
-    fn each_way_to_log_raw_text_is_found() {
+    fn logging_unescaped_text_is_reported() {
         for call in [
             r#"tracing::warn!(%key, "a")"#,
             r#"warn!(id = %Escaped(id), key = %event.key, "a")"#,
@@ -152,7 +152,7 @@ mod tests {
     }
 
     #[test]
-    fn escaped_values_strings_and_constants_pass() {
+    fn logging_escaped_or_constant_text_is_allowed() {
         for call in [
             r#"warn!(error = %Escaped(&error), ?delay, topic, odd = n % 2, "100 %, {{ a }} {MAX}")"#,
             r#"warn!("{key} {}", Escaped(f(a, b)), key = Escaped(&key),)"#,

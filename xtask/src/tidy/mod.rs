@@ -144,7 +144,7 @@ mod tests {
     use super::{File, Source, check, is_frozen_release, is_text};
 
     #[test]
-    fn only_folders_of_past_releases_count_as_frozen() {
+    fn only_folders_of_past_releases_are_treated_as_release_snapshots() {
         assert!(is_frozen_release("tests/releases/0.1.0"));
         assert!(!is_frozen_release("tests/releases/src"));
         assert!(!is_frozen_release("docs/0.1.0"));

@@ -77,8 +77,7 @@ pub(crate) fn check_sections(files: &[File], findings: &mut Vec<Finding>) {
     }
 }
 
-/// Reports a Markdown link label that `line` uses but `page` does not define, or that `line` defines but `labels`
-/// lacks.
+/// Reports a link label in `line` that lacks a definition, either in `page` or in rustdoc's `labels`.
 fn label_problem(page: &File, line: &str, labels: &str) -> Option<String> {
     let Some((label, link)) = definition(line) else {
         let outside_code: String = line.split('`').step_by(2).collect();
@@ -216,7 +215,7 @@ mod tests {
     }
 
     #[test]
-    fn a_label_leads_to_the_same_section_on_its_page_and_in_rustdoc() {
+    fn undefined_or_inconsistent_markdown_link_labels_are_reported() {
         assert!(section_rules("[a][a-b#one] `m[0][1]`\n\n[a-b#one]: ../a-b.md#one\n").is_empty());
         for text in ["[a][a-b#one]", "[a-b]: ../a-b.md", "[a-b#one]: ../a-b.md"] {
             assert_eq!(section_rules(text), ["link-label"], "{text}");

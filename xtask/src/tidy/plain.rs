@@ -156,7 +156,7 @@ mod tests {
     }
 
     #[test]
-    fn registries_and_private_hosts_are_rejected() {
+    fn urls_of_package_registries_and_private_hosts_are_rejected() {
         for address in [
             concat!("sparse+https:", "//index.", "crates", ".io/"),
             concat!("https:", "//mirror-1.example.org/simple"),
@@ -187,7 +187,7 @@ mod tests {
     }
 
     #[test]
-    fn unfinished_work_is_found_in_comments() {
+    fn comments_that_mark_unfinished_work_are_reported() {
         for mark in super::MARKS {
             assert_eq!(
                 rules("a.rs", &format!("//! A.\nfn a() {{}} // {mark}: later\n")),

@@ -18,9 +18,9 @@ pub(crate) struct Source {
 /// One line of a file.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(crate) struct Line {
-    /// The code, everything else blank.
+    /// The line with its comments and string contents replaced by spaces.
     pub(crate) code: String,
-    /// The comment with its slashes, everything else blank.
+    /// The line with everything except its comments replaced by spaces.
     pub(crate) comment: String,
 }
 
@@ -160,7 +160,7 @@ impl Splitter<'_> {
             if depth == 0 {
                 return;
             }
-            // Neither character may start another delimiter, so `/*/` only opens a comment.
+            // Forget the last character, so that the `*` in `/*/` does not both open and close a comment.
             last = ' ';
         }
     }
@@ -180,7 +180,7 @@ impl Splitter<'_> {
         }
     }
 
-    /// After an `r`: a raw string, or a name (`r`, `retry`, `r#type`).
+    /// Consumes a raw string if the preceding `r` starts one, rather than a name such as `retry` or `r#type`.
     fn raw_string(&mut self) {
         self.code('r');
         let mut ahead = self.rest.clone();
@@ -298,7 +298,7 @@ mod tests {
     }
 
     #[test]
-    fn comments_and_the_insides_of_strings_are_blank() {
+    fn the_parser_replaces_comments_and_string_contents_with_spaces() {
         let cases = [
             ("let a = \"x // y\"; // z", "let a = \"      \";"),
             (r#"let a = "a\"b{"; f()"#, "let a = \"     \"; f()"),

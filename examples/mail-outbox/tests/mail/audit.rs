@@ -1,4 +1,4 @@
-//! The audit trail: idempotent writes, order and the derived state.
+//! Tests the audit trail: entries are written once and listed in order, and each job's state is shown.
 
 use mail_outbox::{Entry, Job, JobRef, JobState, Kind, NewJob};
 use relaybus::clock::Timestamp;
@@ -64,7 +64,7 @@ fn an_audit_entry_is_written_once_in_the_given_transaction() {
 }
 
 #[test]
-fn entries_are_listed_by_time_attempt_and_kind() {
+fn audit_entries_are_sorted_by_time_attempt_and_kind() {
     on_both_stores(async |rig| {
         let ordered: [Entry; 5] = [
             entry(1, 5, Kind::Failed),
@@ -86,7 +86,7 @@ fn entries_are_listed_by_time_attempt_and_kind() {
 }
 
 #[test]
-fn a_crashed_job_is_shown_as_failed_without_a_final_audit_entry() {
+fn the_audit_command_shows_a_job_as_failed_after_a_crash_in_its_last_attempt() {
     on_both_stores(async |rig| {
         let server = Scripted::start(Reply::Accept);
         server.reply_to("crashed", Reply::Hang);

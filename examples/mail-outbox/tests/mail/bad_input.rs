@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 
 use crate::kit::{Mailpit, Rig, TOKEN, job, on_sqlite};
 
-/// Returns the error of an `enqueue` in which `flag` replaces the valid flag with the same name.
+/// Runs `enqueue` with one valid flag replaced by `flag`, and returns the error message.
 fn enqueue_error(rig: &Rig, flag: &str) -> String {
     let name = |flag: &str| flag.split('=').next().unwrap().to_owned();
     let mut arguments: Vec<&str> = vec![
@@ -75,7 +75,7 @@ fn enqueue_rejects_a_malformed_job_and_names_the_fix() {
 }
 
 #[test]
-fn text_from_the_context_cannot_add_a_header_or_end_the_message() {
+fn a_template_variable_cannot_inject_mail_headers_or_smtp_commands() {
     on_sqlite(async |rig| {
         let mailpit = Mailpit::start();
         let mut mail: NewJob = job("ada");
@@ -101,7 +101,7 @@ fn text_from_the_context_cannot_add_a_header_or_end_the_message() {
 }
 
 #[test]
-fn a_job_that_does_not_render_fails_at_once() {
+fn a_template_rendering_error_fails_the_job_at_once() {
     on_sqlite(async |rig| {
         let mailpit = Mailpit::start();
         let (mut unknown, mut incomplete): (NewJob, NewJob) = (job("unknown"), job("incomplete"));

@@ -20,7 +20,7 @@ const POLL: Duration = Duration::from_millis(50);
 const JOBS: u64 = 200;
 
 #[test]
-fn an_idle_poll_and_a_job_each_cost_at_most_two_commands() {
+fn the_queue_sends_at_most_two_database_commands_per_job_or_idle_poll() {
     on_both_stores(async |rig| {
         if rig.mongodb.is_some() {
             let commands: Arc<AtomicU64> = Arc::default();

@@ -11,7 +11,7 @@ use uuid::Uuid;
 
 use crate::kit::{HOUR, Mailpit, Rig, job, job_of, on_both_stores, on_sqlite};
 
-/// Makes one of the application's own writes.
+/// Writes application data in `tx`, as a caller would do when it enqueues a job.
 async fn write_own(rig: &Rig, tx: &mut AnyTransaction, text: &str) -> Result {
     if let Some(database) = &rig.mongodb {
         let session: &mut ClientSession = tx.connection()?;
@@ -65,12 +65,12 @@ fn a_job_commits_and_rolls_back_with_the_callers_writes() {
 }
 
 #[test]
-fn the_id_is_a_uuid_of_namespace_tenant_and_key() {
+fn a_job_id_is_derived_from_the_namespace_tenant_and_idempotency_key() {
     on_sqlite(async |rig| {
         let mut reset: NewJob = job_of("acme", "ada");
         reset.key = "reset-password:request-17".to_owned();
         let id: String = rig.enqueue(reset).await;
-        // Stored ids must stay valid, so the derivation must never change.
+        // Job ids are stored in databases, so the same input must give this id in every release.
         assert_eq!(id, "3af5a62b-2d73-86cd-b5a9-fdcce722d50f");
         assert_eq!(Uuid::parse_str(&id).unwrap().get_version_num(), 8);
         assert!(!rig.database_contains("request-17").await);

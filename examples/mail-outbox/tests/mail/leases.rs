@@ -59,7 +59,7 @@ fn the_lease_is_renewed_while_a_job_runs() {
     });
 }
 
-/// SQLite converts a lease's end from monotonic time, so two readings of one lease differ slightly.
+/// How far a lease's expiry must move to count as a renewal. On SQLite, two reads differ slightly even without one.
 fn renewal_margin(rig: &Rig) -> Duration {
     Duration::from_secs(if rig.mongodb.is_some() { 0 } else { 10 })
 }
@@ -90,7 +90,7 @@ fn a_worker_that_lost_its_lease_cannot_complete_the_job() {
 }
 
 #[test]
-fn a_dead_workers_job_runs_again_as_redelivered() {
+fn a_job_is_redelivered_after_its_worker_dies() {
     on_both_stores(async |rig| {
         let server = Scripted::start(Reply::Hang);
         let id: String = rig.enqueue(job("ada")).await;

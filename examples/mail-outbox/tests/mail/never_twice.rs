@@ -38,7 +38,7 @@ async fn assert_unknown_until_forced(rig: &Rig, server: &Scripted, failed: Job) 
 }
 
 #[test]
-fn when_two_workers_have_the_same_key_one_sends_and_the_other_postpones() {
+fn a_worker_postpones_a_mail_that_another_worker_is_still_sending() {
     on_both_stores(async |rig| {
         let server = Scripted::start(Reply::Hang);
         let id: String = rig.enqueue(job("ada")).await;
@@ -54,7 +54,7 @@ fn when_two_workers_have_the_same_key_one_sends_and_the_other_postpones() {
                 rig.kinds(&id).await.contains(&Kind::Postponed)
             })
             .await;
-            // Only the interrupted attempt counts.
+            // The first worker's attempt counts toward the attempt limit, but the postponed attempt does not.
             assert_eq!(rig.wait_for(&id, JobState::Delayed).await.attempts, 1);
             server.reply(Reply::Accept);
         };
@@ -200,7 +200,7 @@ fn killing_a_worker_mid_send_fails_the_job_as_possibly_sent() {
         killed.kill();
         assert_eq!(rig.key(&id).await.unwrap().receipt, None);
 
-        // The server would accept a second mail, and the next worker must detect the crash by itself.
+        // Accept mail again, so that a duplicate would be recorded. The next worker must detect the crash unaided.
         server.reply(Reply::Accept);
         let mut next: Process =
             rig.worker_process("next", &server.url(), "--poll 100ms --retry-delay 1ms");

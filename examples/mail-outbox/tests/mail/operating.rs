@@ -78,7 +78,7 @@ async fn setup_creates_everything_and_can_be_repeated() {
 }
 
 #[test]
-fn get_shows_one_job() {
+fn the_get_command_shows_one_job() {
     on_both_stores(async |rig| {
         let server = Scripted::start(Reply::Reject("452 4.3.1 out of storage"));
         let mut urgent: NewJob = job_of("acme", "ada");
@@ -136,7 +136,7 @@ fn get_shows_one_job() {
 }
 
 #[test]
-fn stats_counts_the_jobs_and_shows_the_wait_and_the_pauses() {
+fn the_stats_command_shows_job_counts_queue_age_and_pauses() {
     on_both_stores(async |rig| {
         let empty: Value = json!({
             "ready": 0, "delayed": 0, "active": 0, "completed": 0, "failed": 0, "oldestReadySeconds": null, "pauses": [],
@@ -182,8 +182,9 @@ fn stats_counts_the_jobs_and_shows_the_wait_and_the_pauses() {
     });
 }
 
+/// The list is paginated, and a retry resets the job's attempts.
 #[test]
-fn failed_jobs_are_listed_in_pages_and_retry_resets_their_attempts() {
+fn an_operator_can_list_and_retry_failed_jobs() {
     on_both_stores(async |rig| {
         let mailpit = Mailpit::start();
         mailpit.reject_with(Some(550)).await;

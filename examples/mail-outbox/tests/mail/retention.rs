@@ -97,7 +97,7 @@ fn by_default_only_a_failed_job_keeps_its_data() {
 }
 
 #[test]
-fn the_audit_keeps_the_hash_the_provider_and_its_message_id() {
+fn the_audit_trail_of_a_sent_mail_remains_after_the_job_is_purged() {
     on_both_stores(async |rig| {
         let mailpit = Mailpit::start();
         let id: String = rig.enqueue(job("ada")).await;
@@ -131,7 +131,7 @@ fn idempotency_keys_expire_only_after_their_jobs() {
         rig.drain(&server.url(), "--reservation 1ms").await;
         let expire = async |retention: Duration| rig.outbox.expire_keys(retention).await.unwrap();
 
-        // A key stays as long as its job, however old it is.
+        // An idempotency key never expires while its job is still stored.
         assert_eq!(expire(Duration::ZERO).await, 0);
         rig.purge_at(2 * DAY).await;
         assert_eq!(expire(7 * DAY).await, 0);

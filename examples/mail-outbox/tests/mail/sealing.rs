@@ -75,7 +75,7 @@ fn an_encrypted_reset_link_is_never_stored_in_plain_text() {
 }
 
 #[test]
-fn the_encryption_authenticates_the_event_id_and_type() {
+fn decryption_fails_with_a_different_event_id_or_type() {
     let event = |id: &str, event_type: &str| -> Envelope {
         let (id, event_type) = (
             EventId::new(id).unwrap(),

@@ -32,7 +32,7 @@ fn tls_and_starttls_verify_the_certificate_and_log_in() {
                 )
             };
             let id: String = rig.enqueue(job(scheme)).await;
-            // Neither mistake is the mail's fault, so the job is retried.
+            // An untrusted certificate or a wrong password is a configuration error, so the job is retried.
             for (password, trust, code) in [
                 ("p%40ss%2Fw0rd", "", "SMTP_CONNECTION"),
                 ("wrong-w0rd", &*trust, "SMTP_535"),
@@ -81,8 +81,9 @@ fn a_non_ascii_address_needs_a_server_with_smtputf8() {
     });
 }
 
+/// Text in the address must also not be mistaken for a rate limit.
 #[test]
-fn an_address_in_a_server_reply_is_redacted_and_not_mistaken_for_a_rate_limit() {
+fn an_email_address_in_an_smtp_reply_is_redacted() {
     on_sqlite(async |rig| {
         let server = Scripted::start(Reply::Reject(
             "450 <throttle@example.com>: mailbox busy \u{1b}[2J",
@@ -152,8 +153,9 @@ fn a_sender_authentication_or_quota_error_does_not_fail_the_job() {
     }
 }
 
+/// So is a template folder that contains no templates.
 #[test]
-fn a_null_value_and_a_folder_without_templates_are_errors() {
+fn a_null_template_variable_is_an_error() {
     let folder = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("templates");
     let mut mail = job("null").mail;
     mail.context

@@ -121,7 +121,7 @@ fn jobs_start_by_priority_then_by_due_time() {
 }
 
 #[test]
-fn ten_mails_of_one_tenant_do_not_wait_for_ten_thousand_of_another() {
+fn a_large_backlog_of_one_tenant_does_not_block_another_tenant() {
     on_both_stores(async |rig| {
         let mailpit = Mailpit::start();
         let bulk: Vec<MailRequested> = vec![job_of("large", "bulk").mail; 1_000];
@@ -191,8 +191,9 @@ fn a_transient_error_is_retried_and_a_permanent_one_is_not() {
     });
 }
 
+/// The rejected send does not count toward the attempt limit.
 #[test]
-fn a_rate_limit_pauses_the_queue_on_every_worker_and_costs_no_attempt() {
+fn a_rate_limit_pauses_the_queue_on_every_worker() {
     on_both_stores(async |rig| {
         let server = Scripted::start(Reply::RateLimit);
         let rejected: String = rig.enqueue(job_of("acme", "acme1")).await;
@@ -255,7 +256,7 @@ fn a_tenants_rate_limit_pauses_only_that_tenant() {
 }
 
 #[test]
-fn a_pause_ends_by_itself_or_by_resume() {
+fn sending_continues_when_a_rate_limit_expires_or_an_operator_ends_it() {
     on_both_stores(async |rig| {
         for (scope, pause) in [
             ("queue", "300ms"),
@@ -287,7 +288,7 @@ fn a_pause_ends_by_itself_or_by_resume() {
 }
 
 #[test]
-fn a_change_stream_wakes_the_worker_and_is_reopened() {
+fn a_change_stream_wakes_the_worker_even_after_a_reconnect() {
     assert_eq!(
         work_options("smtp://127.0.0.1", "").poll,
         Duration::from_secs(1)

@@ -113,7 +113,7 @@ async fn the_lab_passes_on_postgres() {
     assert_passed(&run_in_new_database("").await, "PostgreSQL");
 }
 
-/// Makes the billing service's `invoices` table, once it is created, discard the invoice of order o7.
+/// SQL that makes the `invoices` table silently drop the invoice of order o7.
 const LOSE_ONE_INVOICE: &str = "
 CREATE FUNCTION lose_invoice() RETURNS event_trigger LANGUAGE plpgsql AS $$
 DECLARE created text;
@@ -160,7 +160,7 @@ async fn the_lab_drops_its_schemas_after_a_database_error() {
 }
 
 #[test]
-fn a_bad_argument_is_explained_without_its_password() {
+fn the_error_for_an_invalid_argument_contains_no_password() {
     let missing_database: String = url_with("dbname=no_such_database&password=hunter2");
     let cases: [(&[&str], &str); 5] = [
         (

@@ -108,8 +108,9 @@ async fn fail_once(
     Ok(())
 }
 
+/// Also checks that the writes of a failed attempt are rolled back.
 #[tokio::test]
-async fn check_8_the_inbox_deduplicates_per_consumer_and_a_failed_handler_rolls_back() {
+async fn check_8_the_inbox_deduplicates_events_per_consumer() {
     on_both_databases(two_consumers).await;
 }
 

@@ -14,7 +14,7 @@ use relaybus_servers::postgres::SERVICE;
 
 static POSTGRES_URL: LazyLock<String> = LazyLock::new(|| SERVICE.shared().unwrap());
 
-/// Runs `test` on both databases, and fails if a result differs. It asserts only after it has removed the lab's data.
+/// Runs `test` on SQLite and PostgreSQL, removes the lab's data, and then fails if any result was unexpected.
 async fn on_both_databases(test: impl AsyncFn(&mut Lab) -> Result<Report>) -> Vec<Report> {
     let mut reports: Vec<Report> = Vec::new();
     for mut lab in [

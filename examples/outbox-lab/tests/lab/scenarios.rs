@@ -24,7 +24,7 @@ async fn check_1_a_crash_between_saving_and_publishing_loses_the_event() {
 }
 
 #[tokio::test]
-async fn check_2_publishing_first_announces_an_order_that_does_not_exist() {
+async fn check_2_publishing_before_saving_can_announce_an_order_that_does_not_exist() {
     let expected = [
         ("inserts rejected for a duplicate key", "1"),
         ("Sara's orders", "0"),
@@ -55,7 +55,7 @@ async fn check_3_the_order_and_its_event_commit_together() {
 }
 
 #[tokio::test]
-async fn check_4_the_inbox_discards_the_duplicates_of_lost_acknowledgements() {
+async fn check_4_the_inbox_discards_duplicates_caused_by_lost_acknowledgements() {
     let expected = [
         ("sends", "27"),
         ("messages in the broker", "24"),
@@ -69,7 +69,7 @@ async fn check_4_the_inbox_discards_the_duplicates_of_lost_acknowledgements() {
 }
 
 #[tokio::test]
-async fn check_5_a_failed_send_blocks_only_its_own_order() {
+async fn check_5_a_failed_send_blocks_only_events_with_the_same_order_id() {
     let expected = [
         ("sends", "2"),
         ("the broker holds", "o8:OrderPlaced"),

@@ -11,7 +11,7 @@ fn server() -> Mongodb {
 }
 
 #[tokio::test]
-async fn the_final_check_passes_and_then_detects_a_shuffled_log() {
+async fn the_final_check_detects_events_that_were_logged_out_of_order() {
     let (folder, server) = (Folder::new("mongodb-default"), server());
     let url = server.url().replace("/?", "/named?");
     assert_counts(&folder.run_ok(&["--store", &url]), 1);

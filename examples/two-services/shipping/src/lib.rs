@@ -29,7 +29,7 @@ async fn ship(
     tx: &mut SqliteTransaction,
     bus: State<RelayBus<SqliteStore>>,
 ) -> Result {
-    // Handlers run independently of each other, so `call_back` may already have inserted this row.
+    // Handlers run independently, so the cancellation handler may already have inserted this row.
     let insert =
         "INSERT INTO parcels (order_id, status) VALUES (?, 'shipped') ON CONFLICT DO NOTHING";
     let inserted = sqlx::query(insert)

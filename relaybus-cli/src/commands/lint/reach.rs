@@ -15,7 +15,7 @@ struct Node<'s> {
     scan: Scan,
     /// The full path of the `Self` type, if the function is a method.
     this: Option<Vec<String>>,
-    /// If the whole function runs in a transaction, the phrase that explains why in a finding.
+    /// Set if the whole function runs in a transaction. The text gives the reason, for use in lint messages.
     whole: Option<&'static str>,
     /// Whether the function has a valid `#[allow_external_call]` attribute.
     allowed: bool,
@@ -89,7 +89,7 @@ fn node<'s>(sources: &'s Sources, located: &'s Located) -> Node<'s> {
     }
 }
 
-/// If the whole function runs in a transaction, returns the phrase that explains why in a finding.
+/// If the whole function runs in a transaction, returns the reason, for use in lint messages.
 fn whole(function: &Function) -> Option<&'static str> {
     for attr in &function.attrs {
         let name = attr

@@ -91,7 +91,8 @@ impl State {
             self.rows.get(self.chosen).map(|row| &row.name),
         );
         let moved = rows.iter().position(|row| Some(&row.name) == name);
-        // If the selected problem was solved, select the first row, because its old position may now be in the table.
+        // If the selected problem has disappeared, select the first row. Keeping the index could move the selection out
+        // of the problem list.
         let was_problem: bool =
             (self.reading.as_ref()).is_some_and(|old| self.chosen < old.overview.needs.len());
         self.chosen = moved

@@ -165,7 +165,7 @@ relaybus catalog: 2 catalogs, 0 failing; 0 breaking changes, 0 to roll out with 
 }
 
 #[test]
-fn a_catalog_without_a_snapshot_fails_until_it_is_written() {
+fn the_catalog_check_fails_until_a_missing_snapshot_is_written() {
     let schemas = Schemas::empty("new");
     let checked = schemas.run(&["check", "--catalog", "readers"]);
     assert_eq!(checked.code, Some(1), "{}", checked.stderr);
@@ -190,7 +190,7 @@ fn a_catalog_without_a_snapshot_fails_until_it_is_written() {
 }
 
 #[test]
-fn a_breaking_change_fails_and_is_written_only_when_accepted() {
+fn a_breaking_change_fails_the_check_until_it_is_explicitly_accepted() {
     let schemas = Schemas::committed("breaking");
     schemas.make_older();
     let older = schemas.file("books.json");
@@ -245,7 +245,7 @@ fn json_output_lists_each_change_and_who_is_affected() {
 }
 
 #[test]
-fn a_change_that_needs_a_deployment_order_fails_only_in_strict_mode() {
+fn only_strict_mode_rejects_a_change_that_requires_deploying_services_in_order() {
     let schemas = Schemas::committed("care");
     schemas.change("books.json", |file| {
         let condition =
@@ -269,7 +269,7 @@ fn a_change_that_needs_a_deployment_order_fails_only_in_strict_mode() {
 }
 
 #[test]
-fn check_against_compares_with_the_snapshots_of_a_git_revision() {
+fn catalogs_can_be_compared_with_their_snapshots_at_a_git_revision() {
     let schemas = Schemas::committed("revision");
     schemas.make_older();
     fs::remove_file(schemas.0.join("readers.json")).unwrap();
@@ -305,7 +305,7 @@ fn check_against_compares_with_the_snapshots_of_a_git_revision() {
 }
 
 #[test]
-fn check_against_follows_a_moved_snapshot_and_reports_a_removed_one_as_breaking() {
+fn comparing_with_a_git_revision_detects_moved_and_removed_snapshots() {
     let schemas = Schemas::committed("moved");
     schemas.make_older();
     fs::rename(schemas.0.join("books.json"), schemas.0.join("library.json")).unwrap();
@@ -366,7 +366,7 @@ fn crlf_line_endings_in_a_snapshot_are_not_a_change() {
 }
 
 #[test]
-fn schemas_are_printed_or_written() {
+fn schemas_are_exported_to_stdout_or_to_files() {
     let schemas = Schemas::empty("export");
     let printed = schemas.run(&["export", "json-schema", "--catalog", "readers"]);
     assert_eq!(printed.code, Some(0), "{}", printed.stderr);

@@ -6,7 +6,7 @@ mod lists;
 use super::Schemas;
 
 #[test]
-fn a_check_prints_every_released_json_field() {
+fn the_catalog_check_keeps_the_json_fields_of_earlier_releases() {
     let schemas = Schemas::committed("releases");
     schemas.make_older();
     for entry in lists::of_each_release("cli-catalog-json.txt")

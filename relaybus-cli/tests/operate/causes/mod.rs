@@ -1,5 +1,5 @@
-//! One table of incidents. In each, the only problem in `relaybus status` names the cause, and an operator who runs every suggested
-//! command loses no event.
+//! Simulates incidents. For each one, `relaybus status` must report exactly one problem, which names the cause. Running
+//! the suggested commands must lose no event.
 
 mod site;
 mod worker;
@@ -55,7 +55,7 @@ const INCIDENTS: [Incident; 11] = [
                 "--key acme",
             ])
         },
-        // The operator follows the advice for the paused delivery before the handler is fixed.
+        // While the handler still crashes, the operator dead-letters the poison message, as `relaybus status` suggests.
         end: |site| {
             until(|| {
                 site.keep_going();
@@ -194,12 +194,12 @@ const INCIDENTS: [Incident; 11] = [
                 "`relaybus unsubscribe shop.old --discard`",
             ])
         },
-        // The removal was a mistake, so the handler must still get every event.
+        // Restore the handler that was removed by mistake. It must still receive every event.
         end: |site| _ = site.start(&[OLD]),
     },
 ];
 
-/// This incident takes five minutes, so only the release gate runs it. The core's tests cover it in
+/// This incident takes five minutes, so only `cargo xtask release` runs it. The `relaybus` crate tests the same case in
 /// virtual time.
 const HUNG: Incident = Incident {
     name: "a hung attempt",
@@ -289,12 +289,12 @@ fn drill_all<'a>(incidents: impl IntoIterator<Item = (&'a Incident, Store)>) {
 }
 
 #[test]
-fn every_cause_is_named_on_sqlite() {
+fn the_status_command_names_the_cause_of_each_incident_on_sqlite() {
     drill_all(INCIDENTS.iter().map(|incident| (incident, Store::Sqlite)));
 }
 
 #[test]
-fn every_cause_is_named_on_postgres() {
+fn the_status_command_names_the_cause_of_each_incident_on_postgres() {
     drill_all(INCIDENTS.iter().map(|incident| (incident, Store::Postgres)));
 }
 

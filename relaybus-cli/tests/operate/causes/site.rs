@@ -32,7 +32,7 @@ pub(super) struct Site {
     publisher: RelayBus,
     runtime: Runtime,
     variables: Vec<(&'static str, String)>,
-    /// The name of the running test, which a worker process is started with.
+    /// The name of the running test. Worker processes are started by re-executing this test.
     test: String,
     /// The ids of the events that must be handled.
     published: Vec<String>,
@@ -48,7 +48,7 @@ impl Site {
         let runtime = Runtime::new().unwrap();
         let database = match store {
             Store::Sqlite => TestDatabase::sqlite(),
-            // Use a separate database, because every store in a database reports that database's lock waits.
+            // Use a separate database, or this store would also report the lock waits of other tests.
             Store::Postgres => {
                 TestDatabase::postgres_database_on(&postgres::SERVICE.shared().unwrap())
             }
@@ -162,7 +162,7 @@ impl Site {
         if self.keeps_publishing && self.published.len() < 400 {
             self.publish(10, None, "");
         }
-        // sleep: a dozen incidents share the machine.
+        // sleep: leaves CPU time for the other incident tests, which run in parallel.
         std::thread::sleep(std::time::Duration::from_millis(700));
     }
 
@@ -218,7 +218,8 @@ impl Site {
         }));
     }
 
-    /// Leaves a transaction open that has published with a key. One more publisher times out on that key, and another waits.
+    /// Locks an ordering key by publishing in a transaction that stays open. A second publisher then times out on the
+    /// lock, and a third keeps waiting.
     pub(super) fn contend_for_a_key(&mut self) {
         let publish = |bus: RelayBus, id: &'static str| async move {
             let inner: RelayBus = bus.clone();
@@ -258,8 +259,8 @@ impl Site {
         self.release.take().unwrap()(self);
     }
 
-    /// Runs a shell command and returns its output. Accepts the exit code that only means that
-    /// there is a problem, or nothing to do.
+    /// Runs a shell command and returns its output. Accepts exit code 1, which means that the CLI found a problem or
+    /// had nothing to do.
     fn sh(&self, line: &str) -> String {
         let programs: &Path = Path::new(env!("CARGO_BIN_EXE_relaybus")).parent().unwrap();
         let mut shell = Command::new("/bin/sh");
@@ -282,7 +283,7 @@ impl Site {
         printed.contains(text).then_some(()).ok_or(printed)
     }
 
-    /// The problems as the CLI's JSON has them, without the cost of starting the CLI.
+    /// Returns the store's problems in the CLI's JSON format, without the cost of starting the CLI.
     pub(super) fn problems(&self) -> Vec<Value> {
         let problems = self
             .runtime
@@ -294,7 +295,7 @@ impl Site {
             .collect()
     }
 
-    /// Runs a suggested command. If it only shows something, also runs every command that it suggests in turn.
+    /// Runs a suggested command. If the command is read-only, also runs the commands that its output suggests.
     pub(super) fn follow(&self, line: &str) {
         match line.split(' ').collect::<Vec<&str>>()[1..] {
             ["status"] => {}
@@ -308,7 +309,7 @@ impl Site {
             }
             ["end-session", _] => {
                 self.sh(&format!("{line} --yes"));
-                // The advice is to wait a few seconds, in which another session takes the deliveries over.
+                // Wait until another worker has taken over the deliveries, as the CLI advises.
                 until(|| self.says("relaybus list --status processing", "No deliveries"));
             }
             _ => _ = self.sh(&format!("{line} --yes")),

@@ -80,7 +80,7 @@ pub(super) fn run_if_requested() {
 
 async fn work(job: Envelope<Job>, is_broken: bool) -> Result<(), BoxError> {
     let fault: &str = &job.payload.fault;
-    // sleep: on SQLite, a worker that is never busy would leave no events to the other.
+    // sleep: keeps this worker busy, so that on SQLite the second worker also gets events.
     tokio::time::sleep(Duration::from_millis(20)).await;
     match fault {
         _ if is_broken => return Err("the disk is full".into()),

@@ -1,5 +1,5 @@
-//! Events whose timestamp is later than the next claim's. This happens when the clock jumps, or
-//! when threads reach the store in a different order than they read the clock.
+//! Tests claiming events whose timestamps are ahead of the worker's clock. This happens when the clock jumps, or when
+//! threads reach the store in a different order than they read the clock.
 
 use super::*;
 use crate::clock::{Clock, SystemClock};
@@ -9,7 +9,7 @@ fn store_at(store: &MemoryStore, events: Vec<NewEvent>, now: i64) {
 }
 
 #[test]
-fn events_timestamped_just_after_a_claim_are_due_and_stay_in_order() {
+fn a_worker_whose_clock_is_behind_still_claims_new_events_in_order() {
     let store = MemoryStore::new();
     let mut worker = Worker::new(&store, 0);
     let of = |id, key| event(id, key, &["h"], 103);
@@ -26,8 +26,8 @@ fn events_timestamped_just_after_a_claim_are_due_and_stay_in_order() {
     assert_eq!(shown(&worker.claim("h", 10, 1, 102)), [["later/0/0"]]);
 }
 
-/// Measures 50 dispatch cycles, each of which claims an event timestamped `ahead` microseconds in
-/// its future.
+/// Times 50 dispatch cycles. Each claims an event whose timestamp is `ahead` microseconds later than the worker's
+/// clock.
 fn turns(store: &MemoryStore, worker: &mut Worker, now: &mut i64, ahead: i64) -> Duration {
     let clock = SystemClock::default();
     let began = clock.monotonic();
@@ -48,7 +48,7 @@ fn turns(store: &MemoryStore, worker: &mut Worker, now: &mut i64, ahead: i64) ->
 }
 
 #[test]
-fn claiming_an_event_timestamped_just_after_the_claim_scans_no_other_events() {
+fn claiming_stays_fast_when_the_worker_clock_is_behind() {
     let store = MemoryStore::new();
     let others = (0..20_000).map(|number| event(&number.to_string(), None, &["other"], 0));
     store_at(&store, others.collect(), 0);

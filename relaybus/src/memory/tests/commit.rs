@@ -38,7 +38,7 @@ fn events_are_invisible_until_committed_and_are_ordered_by_commit() {
 }
 
 #[test]
-fn append_outcomes_account_for_committed_and_uncommitted_deliveries() {
+fn republishing_an_event_reports_only_the_newly_added_deliveries() {
     let store = MemoryStore::new();
     publish(&store, vec![event("a", None, &["g"], 0)]);
     let mut tx = begin(&store);
@@ -76,7 +76,7 @@ fn a_second_commit_of_the_same_event_id_adds_only_missing_deliveries() {
 }
 
 #[test]
-fn a_commit_whose_lease_was_lost_does_nothing() {
+fn a_commit_has_no_effect_after_the_worker_has_lost_its_lease() {
     let store = MemoryStore::new();
     publish(&store, vec![event("a", None, &["h"], 0)]);
     let (mut dead, mut heir) = (Worker::new(&store, 0), Worker::new(&store, 1000));
@@ -111,7 +111,7 @@ fn a_commit_whose_lease_was_lost_does_nothing() {
 }
 
 #[test]
-fn of_two_commits_of_one_completion_only_one_takes_effect() {
+fn only_one_of_two_transactions_can_complete_the_same_delivery() {
     let store = MemoryStore::new();
     publish(&store, vec![event("a", None, &["h"], 0)]);
     let mut worker = Worker::new(&store, 0);
@@ -159,7 +159,7 @@ fn one_transaction_can_complete_several_deliveries_of_a_run() {
 }
 
 #[test]
-fn on_commit_effects_are_visible_before_the_delivery_can_be_claimed() {
+fn commit_callbacks_finish_before_the_published_event_can_be_claimed() {
     let store = MemoryStore::new();
     let rows = Arc::new(Mutex::new(Vec::new()));
     let count = 2_000;
@@ -191,7 +191,7 @@ fn on_commit_effects_are_visible_before_the_delivery_can_be_claimed() {
 }
 
 #[test]
-fn on_commit_callbacks_run_in_order_under_the_stores_lock() {
+fn commit_callbacks_run_in_order_while_the_store_is_locked() {
     let store = MemoryStore::new();
     let mut tx = begin(&store);
     append(&store, &mut tx, event("a", None, &["h"], 0));
@@ -220,7 +220,7 @@ fn a_panic_in_an_on_commit_callback_leaves_the_store_consistent() {
 }
 
 #[test]
-fn watchers_are_woken_only_for_due_deliveries() {
+fn the_store_sends_wake_ups_only_for_due_deliveries() {
     let store = MemoryStore::new();
     let woken = Arc::new(Mutex::new(0));
     let count = woken.clone();

@@ -1,4 +1,4 @@
-//! Limits that only the store's internal state can reach.
+//! Edge cases that a test can reach only by editing the store's internal state.
 
 use super::*;
 use crate::store::{PurgeRequest, Purged};
@@ -18,7 +18,7 @@ fn the_attempt_counter_saturates() {
 }
 
 #[test]
-fn a_purge_continues_at_its_cursor_and_then_starts_again() {
+fn the_purge_cursor_wraps_around_so_that_no_event_is_skipped() {
     let store: MemoryStore = MemoryStore::new();
     publish(
         &store,

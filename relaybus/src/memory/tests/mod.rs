@@ -1,5 +1,4 @@
-//! Tests of what the contract suite cannot see: the indexes, the commit, and random histories
-//! against a checker.
+//! Tests the in-memory store's internals, such as its indexes and commits, which the shared store tests cannot inspect.
 
 mod clock;
 mod commit;
@@ -143,7 +142,7 @@ fn buried() -> Verdict {
     }
 }
 
-/// The pending deliveries of a key, and the ones a session holds.
+/// The pending deliveries and the claimed deliveries of one ordering key.
 type KeyParts = (BTreeMap<i64, Timestamp>, SmallVec<[i64; 4]>);
 
 /// One handler's expected indexes, derived from the stored events.
@@ -154,7 +153,7 @@ struct Derived {
     keys: HashMap<OrderingKey, KeyParts>,
 }
 
-/// Builds every index from the statuses in the events, and compares.
+/// Rebuilds every index from the stored events, and asserts that it equals the store's index.
 fn check(state: &State) {
     let mut queues: Vec<Derived> = state.queues.iter().map(|_| Derived::default()).collect();
     let mut held: BTreeMap<i64, HashSet<Place>> = state
@@ -242,7 +241,7 @@ fn check_queue(queue: &state::Queue, mut derived: Derived) {
 
 #[test]
 fn the_store_refuses_to_run_in_production_unless_allowed() {
-    // The environment of a running test must not change, so the test runs itself again.
+    // Changing environment variables would affect other tests, so this test re-executes itself in a child process.
     let refused =
         |store: MemoryStore| done(store.setup()).is_err() && done(store.verify()).is_err();
     match std::env::var(CHILD) {

@@ -73,7 +73,7 @@ impl World {
             };
             self.published += usize::from(is_new);
             let handlers: Vec<_> = HANDLERS.into_iter().filter(|_| self.rng.bool()).collect();
-            // Numbers that are divisible by 4 have no key; a republished event keeps its own.
+            // Derive the key from the event's number, so that a republished event gets the same key. "" means no key.
             let key = ["", "k", "l", "k"][number % 4];
             let due_at = self.now + self.rng.i64(-5..30);
             let event = event(
@@ -287,7 +287,7 @@ impl World {
 }
 
 #[test]
-fn random_histories_keep_the_invariants() {
+fn random_operations_leave_the_store_consistent() {
     for seed in 0..SEEDS {
         let mut world = World::new(seed);
         (0..STEPS).for_each(|_| world.step());

@@ -28,7 +28,7 @@ const FAST: &str = "--poll 100ms --retry-delay 1ms --smtp-timeout 5m";
 
 pub(crate) struct Rig {
     pub(crate) options: StoreOptions,
-    /// The outbox of a process that does not send.
+    /// An outbox for enqueueing and inspecting jobs. It sends no mail.
     pub(crate) outbox: Outbox,
     /// The clock of `outbox` and of the workers in this process. MongoDB uses its server's clock instead.
     pub(crate) clock: ShiftedClock,
@@ -271,7 +271,7 @@ impl Rig {
         admin.act(plan, &Actor::new("test"), "").await.unwrap();
     }
 
-    /// Purges the jobs whose default retention has expired at `elapsed` after the start of the test.
+    /// Purges jobs with the default retention, as if `elapsed` had passed since the test started.
     pub(crate) async fn purge_at(&self, elapsed: Duration) {
         let defaults: WorkOptions = work_options("smtp://127.0.0.1", "");
         if self.mongodb.is_none() {
