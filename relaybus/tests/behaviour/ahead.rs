@@ -1,4 +1,4 @@
-//! Claiming ahead for fast transactional handlers, under virtual time.
+//! Prefetching: a worker claims more deliveries than it has slots for a fast transactional handler.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::SeqCst};
@@ -32,7 +32,8 @@ struct Record {
     most_running: AtomicUsize,
 }
 
-/// A handler that takes `duration(number)`, or reports a rate limit for `None`.
+/// A handler that sleeps for the time that `duration` returns. If that is `None`, the handler
+/// reports a rate limit.
 fn worker(record: &Arc<Record>, duration: fn(usize) -> Option<Duration>) -> Handler {
     let record: Arc<Record> = record.clone();
     let handle = move |event: Envelope<Job>| {
@@ -115,7 +116,7 @@ async fn a_hanging_handler_holds_up_no_other_event() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn when_all_slots_hang_the_waiting_events_are_released_unchanged() {
+async fn prefetched_deliveries_are_released_when_all_running_handlers_hang() {
     let record: Arc<Record> = Arc::default();
     let hangs_later = |number: usize| Some(if number >= 500 { FOREVER } else { ms(1) });
     let bus = memory().handler(worker(&record, hangs_later));
@@ -169,7 +170,7 @@ async fn prefetched_events_do_not_start_after_a_rate_limit_or_shutdown() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_crash_counts_no_attempt_for_events_that_were_claimed_ahead() {
+async fn a_crash_counts_no_attempt_for_prefetched_events() {
     let store: MemoryStore = MemoryStore::new();
     let doomed: Probe = Probe::new(store.clone());
     let (first, second): (Arc<Record>, Arc<Record>) = Default::default();

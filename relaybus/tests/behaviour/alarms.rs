@@ -1,4 +1,5 @@
-//! Lease alarms, with which a store warns a session that other workers may consider it dead.
+//! Takeover warnings (`LeaseAlarm`): the store warns a worker that other workers may consider it
+//! dead.
 
 use std::sync::Arc;
 
@@ -40,7 +41,7 @@ async fn busy() -> (Probe, Seen, RelayBus<Probe>) {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_alarm_triggers_an_immediate_lease_renewal() {
+async fn a_worker_renews_its_lease_immediately_when_warned_of_a_takeover() {
     let (store, seen, bus) = busy().await;
     let turns = store.takes().count();
     store.alarms().all()[0].ring();
@@ -53,7 +54,7 @@ async fn an_alarm_triggers_an_immediate_lease_renewal() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn handlers_are_cancelled_one_second_after_an_alarm_if_renewal_fails() {
+async fn handlers_are_cancelled_one_second_after_a_takeover_warning_if_lease_renewal_fails() {
     let (store, seen, bus) = busy().await;
     store.always("turn", Fault::Fail);
     store.alarms().all()[0].ring();
@@ -72,7 +73,7 @@ async fn handlers_are_cancelled_one_second_after_an_alarm_if_renewal_fails() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_renewal_that_was_sent_before_the_alarm_does_not_clear_it() {
+async fn a_takeover_warning_is_not_cleared_by_a_lease_renewal_that_started_earlier() {
     let (store, seen, bus) = busy().await;
     let gate = Arc::new(Semaphore::new(0));
     store.once("turn", Fault::Wait(gate.clone()));
@@ -90,7 +91,7 @@ async fn a_renewal_that_was_sent_before_the_alarm_does_not_clear_it() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_alarm_that_is_cleared_in_time_cancels_no_handler() {
+async fn handlers_keep_running_if_a_takeover_warning_is_withdrawn_within_a_second() {
     for (after, ended) in [(900, false), (1_100, true)] {
         let (store, seen, bus) = busy().await;
         store.always("turn", Fault::Fail);

@@ -1,4 +1,5 @@
-//! Sealed and erased payloads. The tests with real stores are in `tests/tests/features`.
+//! Encrypted (sealed) and erased payloads. The tests with real stores are in
+//! `tests/tests/features`.
 
 use relaybus::bus::{RetainPayloads, RetentionOptions};
 use relaybus::event::{EventId, EventType, Headers, RawPayload};
@@ -9,7 +10,7 @@ use relaybus::{BoxError, Envelope, Handler, MemoryStore, Route};
 
 use crate::kit::*;
 
-/// Reverses the payload and writes the name of its key in front.
+/// A fake cipher that reverses the payload and prepends the name of the encryption key.
 struct Key(&'static str);
 
 impl Sealer for Key {
@@ -90,7 +91,7 @@ async fn a_route_sends_the_decrypted_payload() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_received_event_is_sealed_even_if_its_sender_marks_it_as_sealed() {
+async fn a_received_payload_is_encrypted_even_if_marked_as_already_encrypted() {
     let (broker, seen) = (Broker::new("kafka"), Seen::default());
     let builder = memory()
         .sealer(Key("a"))
@@ -111,7 +112,7 @@ async fn a_received_event_is_sealed_even_if_its_sender_marks_it_as_sealed() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_missing_encryption_key_fails_the_publish_or_retries_the_delivery() {
+async fn publishing_and_handling_fail_while_the_encryption_key_is_missing() {
     let (store, seen) = (MemoryStore::new(), Seen::default());
     let worker = || builder(store.clone()).retry(soon(10)).handler(reads(&seen));
     let unable = worker().sealer(Key("")).build().unwrap();

@@ -30,7 +30,7 @@ async fn publish(bus: &RelayBus<impl relaybus::store::EventStore>) {
 }
 
 #[tokio::test(start_paused = true)]
-async fn each_attempt_runs_in_a_span_and_lines_about_it_have_the_same_fields() {
+async fn the_span_and_the_log_lines_of_an_attempt_have_the_same_fields() {
     let log = Logged::up_to(Level::DEBUG);
     let handler = Handler::new("mail", |_: Envelope<Placed>, _| async {
         tracing::info!("the handler's own line");
@@ -85,7 +85,7 @@ impl Observer for Logging {
 }
 
 #[tokio::test(start_paused = true)]
-async fn transactions_routes_and_observers_are_inside_the_span() {
+async fn transactions_routes_and_observers_run_inside_the_tracing_span_of_the_attempt() {
     let log = Logged::up_to(Level::INFO);
     let broker = Broker::new("kafka");
     let bus = memory()
@@ -112,7 +112,7 @@ async fn transactions_routes_and_observers_are_inside_the_span() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn warnings_name_the_attempt_where_spans_are_filtered_out() {
+async fn warnings_identify_the_attempt_even_if_tracing_spans_are_disabled() {
     let log = Logged::capture();
     let store = Probe::new(MemoryStore::new());
     let bus = builder(store.clone())

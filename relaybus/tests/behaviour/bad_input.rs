@@ -48,7 +48,7 @@ async fn ten_thousand_headers_keep_their_order() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn keys_of_64_kibibytes_keep_their_order_and_longer_keys_are_rejected() {
+async fn ordering_keys_can_be_at_most_64_kibibytes_long() {
     let seen = Seen::<u32>::default();
     let keep = seen.clone();
     let bus = memory()
@@ -150,7 +150,7 @@ async fn unusual_text_is_preserved_in_every_envelope_field() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn nul_is_rejected_in_every_text_and_lone_surrogates_in_json() {
+async fn publishing_rejects_nul_characters_and_unpaired_surrogates() {
     let bus = memory().build().unwrap();
     let bus = &bus;
     let results = [

@@ -132,7 +132,7 @@ async fn limited(events: &[Placed], calls: State<Seen<usize>>) -> relaybus::Resu
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_rate_limit_stops_the_later_batches_of_a_slot() {
+async fn no_further_batch_starts_after_a_handler_reports_a_rate_limit() {
     let calls: Seen<usize> = Seen::default();
     let builder = memory().handlers(handlers![limited]).provide(calls.clone());
     let bus: RelayBus<MemoryStore> = builder.build().unwrap();
@@ -151,7 +151,7 @@ async fn quota(events: &[Placed], calls: State<Seen<usize>>) -> relaybus::Result
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_tenants_rate_limit_does_not_split_a_batch_of_one_tenant() {
+async fn a_single_tenant_batch_is_not_split_when_the_tenant_is_rate_limited() {
     let calls: Seen<usize> = Seen::default();
     let builder = memory().handlers(handlers![quota]).provide(calls.clone());
     let bus: RelayBus<MemoryStore> = builder.build().unwrap();
@@ -199,7 +199,7 @@ async fn only_the_running_event_of_a_batch_is_reported_as_overdue() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_cancelled_batch_is_released_without_an_attempt() {
+async fn a_cancelled_batch_is_released_without_counting_an_attempt() {
     let builder = memory().handlers(handlers![slow]);
     let bus: RelayBus<MemoryStore> = builder.build().unwrap();
     bus.start().await.unwrap();

@@ -91,7 +91,7 @@ async fn a_published_event_reaches_its_handler_after_the_commit() {
 }
 
 #[tokio::test]
-async fn failures_are_retried_and_then_dead_lettered_in_order() {
+async fn events_of_one_key_with_retries_and_a_dead_letter_run_in_order() {
     let seen = Seen::default();
     let keep = seen.clone();
     let bus = RelayBus::builder(MemoryStore::new())
@@ -171,7 +171,7 @@ async fn thousands_of_events_of_many_keys_stay_in_order() {
 }
 
 #[tokio::test]
-async fn panics_and_timeouts_fail_the_attempt_and_nothing_else() {
+async fn a_panic_or_timeout_fails_only_the_affected_attempt() {
     let runs = Arc::new(AtomicUsize::new(0));
     let counted = runs.clone();
     let bus = RelayBus::builder(MemoryStore::new())

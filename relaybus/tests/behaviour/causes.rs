@@ -59,7 +59,7 @@ async fn publish_in_every_way(bus: RelayBus<MemoryStore>, event: Envelope<Placed
 }
 
 #[tokio::test(start_paused = true)]
-async fn events_published_by_a_handler_get_correlation_and_causation_ids_from_its_event() {
+async fn an_event_published_by_a_handler_is_correlated_with_the_handled_event() {
     let seen = Seen::<(String, String, Option<String>)>::default();
     let (late, keep) = (Late::default(), seen.clone());
     let captured = late.clone();

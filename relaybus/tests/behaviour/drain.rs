@@ -200,7 +200,7 @@ async fn after_a_store_failure_drain_cancels_its_handlers_before_closing_its_ses
 }
 
 #[tokio::test(start_paused = true)]
-async fn wake_polls_at_once_and_is_safe_at_any_time() {
+async fn waking_the_bus_triggers_an_immediate_poll() {
     let store = MemoryStore::new();
     let probe = Probe::new(store.clone());
     probe.set_capabilities(|capabilities| capabilities.reports_commits = false);
@@ -330,7 +330,7 @@ fn one_after_the_other(store: &Probe, log: &Seen) -> RelayBus<Probe> {
 }
 
 #[tokio::test(start_paused = true)]
-async fn stop_waits_for_a_manual_run_and_no_delivery_starts_afterwards() {
+async fn shutdown_during_a_drain_waits_only_for_the_running_delivery() {
     for (first, ended) in [(1, true), (9, false)] {
         let (store, log) = (Probe::new(MemoryStore::new()), Seen::default());
         let bus = one_after_the_other(&store, &log);
@@ -357,8 +357,9 @@ async fn stop_waits_for_a_manual_run_and_no_delivery_starts_afterwards() {
     }
 }
 
+/// This holds even if `run_once` is called between the cancellation and the shutdown.
 #[tokio::test(start_paused = true)]
-async fn stop_waits_for_a_cancelled_drains_cleanup_even_after_a_later_run_once() {
+async fn shutdown_waits_until_a_cancelled_drain_has_closed_its_session() {
     let (store, log) = (Probe::new(MemoryStore::new()), Seen::default());
     let bus = one_after_the_other(&store, &log);
     bus.publish_detached(placed("a", 1)).await.unwrap();
@@ -421,7 +422,7 @@ async fn drain_continues_after_a_claim_that_missed_due_deliveries() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn run_once_does_not_consume_the_dispatchers_wake_ups() {
+async fn a_publish_wakes_the_dispatcher_even_while_deliveries_are_run_manually() {
     let (memory, seen, ended) = (
         MemoryStore::new(),
         Seen::default(),
@@ -469,7 +470,7 @@ async fn run_once_does_not_consume_the_dispatchers_wake_ups() {
 
 /// The caller keeps the future of `drain` without polling it, and then stops the bus.
 #[tokio::test(start_paused = true)]
-async fn a_stop_does_not_wait_for_a_drain_that_nobody_polls() {
+async fn shutdown_does_not_wait_for_an_unpolled_drain_future() {
     let seen = Seen::default();
     let bus = memory().handler(keeping(&seen)).build().unwrap();
     for n in 0..30 {

@@ -40,7 +40,7 @@ fn every_documented_error_code_exists() {
 }
 
 #[test]
-fn only_whole_string_literals_outside_comments_count() {
+fn the_error_code_scan_matches_only_whole_string_literals_outside_comments() {
     let source = r#"
         // "RELAYBUS_IN_A_COMMENT"
         const __RELAYBUS_IDENTIFIER: &str = "RELAYBUS_FIRST";

@@ -166,7 +166,7 @@ fn only_permanent_errors_are_non_retryable() {
 }
 
 #[test]
-fn messages_are_lower_case_without_a_full_stop_and_with_paired_backticks() {
+fn error_messages_follow_the_capitalization_and_punctuation_rules() {
     for error in one_of_each() {
         let text = error.to_string();
         let first = text.chars().next().unwrap();

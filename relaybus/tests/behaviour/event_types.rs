@@ -13,7 +13,7 @@ use crate::kit::{
     Broker, Note, Placed, Seen, builder, deliveries, memory, note, placed, start_time,
 };
 
-/// Looks like a [`Placed`] to a decoder.
+/// A different event type whose payload would also decode as a [`Placed`].
 #[derive(Event, Serialize, Deserialize, Clone)]
 #[event("order.cancelled.v1", key = order_id)]
 struct Cancelled {
@@ -48,7 +48,7 @@ async fn waiting() -> MemoryStore {
     store
 }
 
-/// A bus whose handler `orders` handles `E` now.
+/// Builds a bus that reuses the handler id `orders` for the event type `E`.
 fn reused<E: Event + Clone>(store: MemoryStore) -> (RelayBus<MemoryStore>, Seen<(String, String)>) {
     let seen = Seen::<(String, String)>::default();
     let keep = seen.clone();
@@ -222,7 +222,7 @@ async fn an_event_with_the_former_name_reaches_handlers_of_both_names() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_id_used_by_another_event_type_is_rejected_and_the_transaction_continues() {
+async fn reusing_an_event_id_for_another_type_fails_without_aborting_the_transaction() {
     let seen = Seen::<String>::default();
     let (notes, orders) = (seen.clone(), seen.clone());
     let bus = memory()

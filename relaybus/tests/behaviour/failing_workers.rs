@@ -70,7 +70,7 @@ async fn kinds(bus: &RelayBus<impl EventStore>) -> Vec<NeedKind> {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_few_retries_are_prompt_on_busy_workers() {
+async fn occasional_retries_run_on_time_on_busy_workers() {
     for (attempts, failures, keys, within) in [(3, 2, 1, 8), (3, 2, 2, 8), (10, 6, 1, 70)] {
         let handled = Seen::default();
         let [bus, other] = workers(|| flaky(&handled).retry(limited(attempts)));
@@ -105,7 +105,7 @@ async fn a_worker_waits_before_reclaiming_a_retry_that_it_left_to_another_worker
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_worker_keeps_its_retries_while_some_of_its_events_succeed() {
+async fn a_worker_with_some_successes_does_not_leave_retries_to_other_workers() {
     let (log, handled) = (Logged::up_to(Level::DEBUG), Seen::default());
     let [bus, _other] = pair(|| flaky(&handled)).await;
     for number in 0..400 {
@@ -118,7 +118,7 @@ async fn a_worker_keeps_its_retries_while_some_of_its_events_succeed() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_worker_that_only_fails_for_five_seconds_leaves_its_retries_to_other_workers() {
+async fn a_worker_leaves_retries_to_other_workers_after_five_seconds_of_constant_failure() {
     let (log, handled) = (Logged::up_to(Level::DEBUG), Seen::default());
     let [bus, _other] = pair(|| flaky(&handled)).await;
     for key in 0..30 {
@@ -134,7 +134,7 @@ async fn a_worker_that_only_fails_for_five_seconds_leaves_its_retries_to_other_w
 }
 
 #[tokio::test(start_paused = true)]
-async fn leaving_a_retry_to_another_worker_keeps_its_error_and_counts_no_failure() {
+async fn leaving_a_retry_to_another_worker_does_not_count_as_a_failure() {
     let (log, handled) = (Logged::up_to(Level::DEBUG), Seen::default());
     let [bus, _other] = pair(|| flaky(&handled).retry(limited(3))).await;
     bus.publish_detached(placed("a", 2)).await.unwrap();
@@ -201,7 +201,7 @@ fn every(delay: Duration) -> RetryPolicy {
 }
 
 #[tokio::test(start_paused = true)]
-async fn one_failing_key_among_healthy_ones_warns_soon_and_then_once_a_minute() {
+async fn a_repeatedly_failing_key_causes_one_warning_per_minute() {
     for (delay, warnings) in [(secs(1), 3), (secs(86_400), 1)] {
         let log = Logged::up_to(Level::INFO);
         let bus = memory()
@@ -225,7 +225,7 @@ async fn one_failing_key_among_healthy_ones_warns_soon_and_then_once_a_minute() 
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_failing_backlog_warns_before_its_first_retry_runs() {
+async fn a_failing_handler_causes_a_warning_even_before_any_retry_runs() {
     let log = Logged::capture();
     let handler = Handler::new("notes", async |_: Envelope<Note>, _| {
         pass(secs(1)).await;
@@ -241,7 +241,7 @@ async fn a_failing_backlog_warns_before_its_first_retry_runs() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn retries_that_succeed_leave_only_the_start_and_the_stop_in_the_log() {
+async fn successful_retries_add_nothing_to_the_default_log() {
     let (log, handled) = (Logged::up_to(Level::INFO), Seen::default());
     let bus = memory()
         .source("shop")
@@ -277,7 +277,7 @@ async fn retries_that_succeed_leave_only_the_start_and_the_stop_in_the_log() {
 async fn ledger(_: &Placed, _: &mut AnyTransaction) {}
 
 #[tokio::test(start_paused = true)]
-async fn a_failure_to_begin_transactions_is_reported_and_delays_no_plain_handler() {
+async fn a_failure_to_begin_transactions_does_not_delay_non_transactional_handlers() {
     let (log, store, notes) = (
         Logged::capture(),
         Probe::new(MemoryStore::new()),

@@ -126,7 +126,7 @@ fn workers(calls: &[Call]) -> Vec<u64> {
 }
 
 #[tokio::test(start_paused = true)]
-async fn one_of_six_workers_runs_the_handler_and_reaches_its_global_concurrency() {
+async fn a_handler_with_global_concurrency_runs_on_only_one_of_six_workers() {
     let cluster: Cluster = Cluster::with_backlog(400, 50).await;
     // Hold the six workers until each has seen that no other worker runs the handler.
     let gate: Arc<Semaphore> = Arc::new(Semaphore::new(0));
@@ -148,7 +148,7 @@ async fn one_of_six_workers_runs_the_handler_and_reaches_its_global_concurrency(
 }
 
 #[tokio::test(start_paused = true)]
-async fn global_rate_is_reached_and_never_exceeded_when_another_worker_takes_over() {
+async fn the_global_rate_is_maintained_when_another_worker_takes_over() {
     for (rate, period) in [
         (1, secs(60)),
         (5, secs(10)),
@@ -180,7 +180,7 @@ async fn global_rate_is_reached_and_never_exceeded_when_another_worker_takes_ove
 }
 
 #[tokio::test(start_paused = true)]
-async fn deliveries_waiting_for_global_rate_stay_pending_and_delay_no_other_handler_or_shutdown() {
+async fn waiting_for_a_global_rate_limit_delays_neither_other_handlers_nor_shutdown() {
     let (cluster, notes): (Cluster, Seen) = (Cluster::with_backlog(1, 1).await, Seen::default());
     let seen: Seen = notes.clone();
     let other: Handler = Handler::new("other", move |event: Envelope<Note>, _| {
@@ -218,7 +218,7 @@ async fn in_batches(events: &[Placed], cluster: State<Cluster>) -> relaybus::Res
 }
 
 #[tokio::test(start_paused = true)]
-async fn global_rate_counts_each_batch_split_batch_and_retry_as_one_call() {
+async fn each_call_of_a_batch_handler_counts_once_toward_the_global_rate() {
     for keys in [1, 7, 1_000] {
         let cluster: Cluster = Cluster::with_backlog(200, keys).await;
         let bus: RelayBus<Probe> = started(
@@ -253,7 +253,7 @@ async fn in_transaction(_: &Placed, _: &mut AnyTransaction, cluster: State<Clust
 }
 
 #[tokio::test(start_paused = true)]
-async fn global_rate_still_spaces_calls_whose_transactions_began_late() {
+async fn the_global_rate_is_not_exceeded_when_transactions_begin_late() {
     let cluster: Cluster = Cluster::with_backlog(10, 10).await;
     let bus: RelayBus<Probe> =
         started(cluster.builder(1).handlers(handlers![in_transaction])).await;
@@ -288,8 +288,8 @@ async fn the_time_to_begin_a_transaction_does_not_lower_the_rate() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_limit_costs_no_store_call_per_delivery() {
-    // The dispatch cycles, the other calls and the uses of the admin operations while a backlog is handled.
+async fn a_global_limit_adds_no_store_calls_besides_dispatch_cycles() {
+    // Handles a backlog, and counts the dispatch cycles, other store calls and admin operations.
     let cost = async |limit: fn(Handler) -> Handler| -> [usize; 3] {
         let cluster: Cluster = Cluster::with_backlog(300, 300).await;
         let handler: Handler = limit(cluster.handler(1, ms(10)));
@@ -320,7 +320,7 @@ async fn a_limit_costs_no_store_call_per_delivery() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_frozen_worker_loses_its_limited_handler_when_its_lease_expires() {
+async fn a_globally_limited_handler_leaves_a_frozen_worker_when_the_lease_expires() {
     let cluster: Cluster = Cluster::with_backlog(600, 5).await;
     let limit = |handler: Handler| handler.global_concurrency(2).global_rate(10, secs(1));
     let frozen: RelayBus<Probe> = cluster.worker(1, ms(150), limit).await;
@@ -364,8 +364,9 @@ async fn a_rolling_deployment_adds_changes_and_removes_a_limit() {
     }
 }
 
+/// Also checks that `drain` ignores global limits.
 #[tokio::test(start_paused = true)]
-async fn operators_see_global_limits_and_their_worker_and_drain_ignores_the_limits() {
+async fn the_admin_overview_shows_which_worker_enforces_a_global_limit() {
     let cluster: Cluster = Cluster::with_backlog(20, 20).await;
     let limit = |handler: Handler| handler.global_concurrency(3).global_rate(1, secs(60));
     let owner: RelayBus<Probe> = cluster.worker(1, ms(0), limit).await;
@@ -390,7 +391,7 @@ async fn operators_see_global_limits_and_their_worker_and_drain_ignores_the_limi
 }
 
 #[tokio::test(start_paused = true)]
-async fn global_rate_still_spaces_calls_that_middleware_delayed() {
+async fn the_global_rate_is_not_exceeded_when_middleware_delays_calls() {
     let cluster: Cluster = Cluster::with_backlog(10, 10).await;
     let gate: Arc<Semaphore> = Arc::new(Semaphore::new(0));
     let layer = tower::limit::GlobalConcurrencyLimitLayer::with_semaphore(gate.clone());
@@ -442,7 +443,7 @@ async fn why_pending(bus: &RelayBus<Probe>) -> String {
 }
 
 #[tokio::test(start_paused = true)]
-async fn explain_names_the_limit_that_holds_a_delivery() {
+async fn the_explanation_of_a_waiting_delivery_names_the_limit_that_was_reached() {
     let local: fn(Handler, usize) -> Handler = Handler::concurrency;
     for (slots, takes, reason) in [
         (local, secs(25), "are taken (1)"),
@@ -451,7 +452,7 @@ async fn explain_names_the_limit_that_holds_a_delivery() {
             secs(25),
             "(global_concurrency = 1)",
         ),
-        // The only slot always holds a delivery that waits for the rate.
+        // The only slot is occupied, but the real cause of the wait is the rate limit.
         (local, ms(0), "(global_rate = \"60/s\")"),
     ] {
         let cluster = Cluster::with_backlog(800, 800).await;
@@ -486,7 +487,7 @@ async fn an_unresponsive_worker_of_a_limited_handler_is_reported_until_it_is_rep
     let plan = admin.plan(need.remedy.unwrap()).await.unwrap();
     admin.act(plan, &Actor::new("maria"), "").await.unwrap();
     assert_eq!(workers(&cluster.during(secs(3)).await), [2]);
-    // The former owner's other session lasts until its lease expires.
+    // The unresponsive worker has a second session, so it is reported until that lease expires.
     let left = admin.needs().await.unwrap();
     assert!(
         matches!(&left[..], [need] if need.headline.starts_with("Worker ") && need.headline.ends_with(" stopped responding")),
@@ -529,7 +530,7 @@ mod fleet {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_second_worker_watches_all_limited_handlers_with_one_query_and_takes_them_over() {
+    async fn a_standby_worker_monitors_all_globally_limited_handlers_with_one_query() {
         let cluster = Cluster::with_backlog(1, 1).await;
         let owner = started(limited(&cluster, 1, 10)).await;
         let standby = started(limited(&cluster, 2, 10)).await;
@@ -558,7 +559,7 @@ mod fleet {
 }
 
 #[tokio::test(start_paused = true)]
-async fn start_rejects_a_store_without_admin_operations() {
+async fn a_bus_with_a_global_limit_cannot_start_on_a_store_without_admin_support() {
     let cluster: Cluster = Cluster::with_backlog(1, 1).await;
     let limited: Handler = cluster.handler(1, ms(0)).global_concurrency(1);
     let bus: RelayBus<Probe> = cluster.builder(1).handler(limited).build().unwrap();
@@ -568,7 +569,7 @@ async fn start_rejects_a_store_without_admin_operations() {
 }
 
 #[test]
-fn build_rejects_limits_that_cannot_work() {
+fn building_a_bus_fails_if_a_global_limit_is_invalid() {
     let handler = || Handler::new("h", async |_: Envelope<Note>, _| {});
     for (bad, message) in [
         (handler().global_concurrency(0), "is 0"),

@@ -32,7 +32,7 @@ async fn kept(handler: Handler) -> ErrorInfo {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_failure_is_retried_within_its_backoff_until_the_attempts_are_used_up() {
+async fn a_failed_delivery_is_retried_with_backoff_up_to_the_attempt_limit() {
     let seen = Seen::<(u32, Option<u32>, bool, bool, String)>::default();
     let times = Seen::<u128>::default();
     let (keep, at, clock) = (
@@ -253,7 +253,7 @@ async fn a_handler_can_override_inherit_or_disable_the_default_timeout() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_timeout_cancels_what_the_handler_spawned_and_runs_never_overlap() {
+async fn a_timed_out_attempt_is_cancelled_before_the_retry_starts() {
     let (seen, tokens) = (
         Seen::<String>::default(),
         Arc::new(Mutex::new(Vec::<CancellationToken>::new())),
@@ -359,7 +359,7 @@ async fn a_panic_fails_the_attempt_wherever_it_happens() {
     );
 }
 
-/// Panics when it is dropped before it was used, as guards of some libraries do.
+/// A guard that panics if it is dropped unused, as the guards of some libraries do.
 #[derive(Debug)]
 struct Bomb;
 

@@ -48,7 +48,7 @@ async fn outcomes(events: impl IntoIterator<Item = Envelope>) -> Vec<ReceiveOutc
 }
 
 #[tokio::test(start_paused = true)]
-async fn only_an_explicit_source_distinguishes_events_with_the_same_id() {
+async fn events_with_the_same_id_are_duplicates_unless_they_name_different_sources() {
     for id in ["1".to_owned(), "x".repeat(1_024)] {
         let from = |source: &str| record("a", &[("id", &id), ("source", source)], "{}", 0);
         let mirrored = record("mirror.a", &[("id", &id)], "{}", 0);
@@ -102,7 +102,7 @@ async fn a_duplicate_with_another_payload_is_logged() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_route_sends_the_published_event_under_its_own_id() {
+async fn a_route_sends_the_original_event_id_even_if_another_source_used_that_id() {
     let broker = Broker::new("kafka");
     let (bus, handled) = listening(&broker);
     bus.receive(record(
@@ -177,7 +177,7 @@ async fn concurrent_events_with_the_same_id_from_different_sources_are_both_hand
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_same_event_from_two_sources_is_reported_once() {
+async fn one_warning_is_logged_when_two_sources_publish_the_same_event() {
     let (logged, store) = (Logged::capture(), MemoryStore::new());
     for (source, text) in [
         ("api", "a"),

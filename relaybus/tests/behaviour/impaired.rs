@@ -32,7 +32,7 @@ async fn a_failing_route_is_logged_once_and_so_is_its_recovery() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_transport_that_is_not_ready_needs_an_operator() {
+async fn an_unready_transport_is_reported_to_operators() {
     let broker = Broker::new("kafka");
     let handler = Handler::new("notes", |_: Envelope<Note>, _| std::future::ready(()));
     let bus = memory()

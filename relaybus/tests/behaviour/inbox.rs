@@ -121,7 +121,7 @@ async fn an_unavailable_store_fails_the_whole_batch_with_a_retryable_error() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_service_that_only_sends_is_connected_when_it_starts() {
+async fn a_send_only_bus_connects_to_the_broker_at_startup() {
     let broker = Broker::new("kafka");
     let bus = memory().transport(broker.shared()).build().unwrap();
     assert_eq!(broker.connected(), 0);

@@ -64,7 +64,7 @@ async fn events_in_flight_exceed_the_byte_limit_by_at_most_one_event() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_event_larger_than_the_bound_runs_and_keeps_no_other_handler_waiting() {
+async fn an_event_above_the_in_flight_byte_limit_runs_without_blocking_other_handlers() {
     let (seen, began) = (Seen::<u32>::default(), Seen::<String>::default());
     let gate = Arc::new(Semaphore::new(0));
     let (keep, starts, held) = (seen.clone(), began.clone(), gate.clone());

@@ -1,4 +1,4 @@
-//! Starting, stopping, and what a stop does with handlers that do not end.
+//! Startup and shutdown, including a shutdown with hung handlers.
 
 use std::sync::{Arc, Mutex};
 
@@ -123,7 +123,7 @@ async fn a_shutdown_continues_after_its_future_is_dropped() {
 }
 
 #[test]
-fn a_start_without_a_runtime_or_its_timers_says_what_is_missing() {
+fn starting_without_a_tokio_runtime_or_time_driver_reports_what_is_missing() {
     let bus = memory().handler(silent()).build().unwrap();
     let without =
         futures_util::future::FutureExt::now_or_never(bus.start()).expect("nothing to wait for");
@@ -174,7 +174,7 @@ fn a_stop_without_a_runtime_changes_nothing() {
 }
 
 #[test]
-fn a_stop_whose_runtime_is_dropped_does_not_block_a_later_stop() {
+fn a_bus_can_still_be_stopped_after_a_runtime_was_dropped_during_shutdown() {
     let store = Probe::new(MemoryStore::new());
     let (runtime, bus) = (
         plain_runtime(),
@@ -264,7 +264,7 @@ async fn running_handlers_may_finish_within_four_fifths_of_the_shutdown_timeout(
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_handler_that_does_not_end_is_cancelled_and_released_without_an_attempt() {
+async fn shutdown_cancels_a_hung_handler_without_counting_an_attempt() {
     let store = MemoryStore::new();
     let (seen, tokens) = (
         Seen::<String>::default(),
@@ -404,7 +404,7 @@ async fn stop_without_answers(
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_stop_ends_at_its_deadline_whatever_hangs() {
+async fn shutdown_meets_its_deadline_even_if_a_step_hangs() {
     for (call, count, abandoned) in [
         ("complete", 1, 1),
         ("settle", 1, 1),
@@ -488,7 +488,7 @@ async fn a_transport_that_hangs_on_close_is_closed_by_force() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_last_of_several_buses_on_one_store_closes_it() {
+async fn a_shared_store_is_closed_when_the_last_bus_stops() {
     let probe = Probe::new(MemoryStore::new());
     let closed = || {
         probe
@@ -505,7 +505,7 @@ async fn the_last_of_several_buses_on_one_store_closes_it() {
     drop(store);
     buses[0].start().await.unwrap();
     buses[1].start().await.unwrap();
-    // A type-erased view does not count as another bus.
+    // `any()` returns a handle to the same bus, so it must not keep the store open.
     let view = buses[1].any();
     for bus in [&buses[0], &buses[0], &buses[2]] {
         bus.stop().await.unwrap();
@@ -575,7 +575,7 @@ async fn abandoned_deliveries_run_again_when_their_lease_has_ended() {
 
 /// The handler blocks its thread, without any `await`, until it is cancelled.
 #[test]
-fn a_handler_that_blocks_its_thread_is_abandoned_and_sees_that_the_bus_stops() {
+fn shutdown_signals_cancellation_to_a_handler_that_blocks_its_thread() {
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .worker_threads(4)
         .enable_time()
@@ -690,7 +690,7 @@ async fn the_health_report_shows_why_the_bus_is_not_ready() {
 #[tokio::test(start_paused = true)]
 async fn a_store_outage_fails_readiness_but_not_liveness() {
     let calls = ["statistics", "server_time", "turn"];
-    // `turn` is not made to hang, because only the dispatcher could end that call.
+    // Do not hang the dispatch cycle (`turn`), because this test cannot cancel that store call.
     for (fault, calls) in [(Fault::Hang, &calls[..2]), (Fault::Fail, &calls[..])] {
         let store = Probe::new(MemoryStore::new());
         let bus = builder(store.clone()).handler(silent()).build().unwrap();

@@ -93,8 +93,9 @@ fn keeping(seen: &Seen) -> Handler {
     })
 }
 
+/// Also checks that middleware does not apply to routes.
 #[tokio::test(start_paused = true)]
-async fn the_layer_added_last_is_the_outermost_and_routes_have_none() {
+async fn the_last_added_middleware_layer_is_the_outermost() {
     let (seen, broker) = (Seen::default(), Broker::new("kafka"));
     let bus = memory()
         .layer(Named("inner", Does::Passes, seen.clone()))
@@ -157,7 +158,7 @@ async fn the_result_of_the_outermost_layer_decides_the_outcome() {
     }
 }
 
-/// A transactional handler that writes its number; the number 0 fails, and 9 never ends.
+/// A transactional handler that writes the event's number. It fails for number 0 and hangs for 9.
 fn writing(rows: &Seen) -> Handler {
     let rows = rows.clone();
     Handler::transactional::<Placed, _>("writing", move |event, tx, _: &HandlerContext| {
@@ -226,7 +227,7 @@ async fn a_layer_can_suppress_a_payload_decoding_error() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_handler_timeout_also_covers_the_layers() {
+async fn the_handler_timeout_includes_time_spent_in_middleware() {
     let (seen, log) = (Seen::default(), Seen::default());
     let bus = memory()
         .layer(Named("layer", Does::Cuts(secs(60)), log))

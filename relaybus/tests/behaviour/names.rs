@@ -46,7 +46,7 @@ macro_rules! declare {
 declare! { by_mail by_text; Handlers; Billing, "Billing"; Shipping, "Billing"; }
 
 #[test]
-fn two_handlers_with_one_id_and_one_location_are_rejected() {
+fn duplicate_handler_ids_are_rejected_even_if_one_macro_call_declares_both() {
     let functions = memory().handlers(handlers![by_mail, by_text]);
     assert!(refusal(functions).contains("`names.notify` is used twice"));
     let types = memory().provide(Billing).provide(Shipping);
@@ -72,7 +72,7 @@ async fn the_missing_prefix_warning_suggests_a_prefix_that_keeps_the_handler_ids
 }
 
 #[tokio::test(start_paused = true)]
-async fn differently_named_types_with_one_event_type_are_reported() {
+async fn two_rust_types_that_share_an_event_type_cause_a_warning() {
     fn of<E: Event>() -> Handler {
         Handler::new("second", |_: Envelope<E>, _| async {})
     }

@@ -464,7 +464,7 @@ async fn received_events_are_reported_with_their_outcome_and_origin() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_backlog_is_reported_with_the_age_of_the_oldest() {
+async fn the_backlog_is_reported_with_the_age_of_the_oldest_delivery() {
     let (observer, seen) = recorder(Interest::BACKLOG);
     let bus = memory()
         .observer(observer)
@@ -580,7 +580,7 @@ impl Observer for Clumsy {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_hook_that_panics_is_reported_and_changes_nothing() {
+async fn a_panicking_observer_hook_does_not_affect_the_delivery() {
     let (observer, seen) = recorder(Interest::FAILURE | Interest::DELIVERY);
     let own = Seen::default();
     let bus = memory()
@@ -622,7 +622,7 @@ impl Clock for Counting {
     }
 }
 
-/// How often the clock is read for a publish and for a drain, with an observer of these hooks.
+/// Counts the clock reads of a publish and of a drain. `interest` selects the observer's hooks.
 async fn reads(interest: Option<Interest>) -> (usize, usize) {
     let reads = Arc::new(AtomicUsize::new(0));
     let clock = Counting {
@@ -720,7 +720,7 @@ async fn a_hung_handler_is_reported_at_growing_intervals() {
 
 /// One slot handles the run's events in sequence, and each event is timed separately.
 #[tokio::test(start_paused = true)]
-async fn a_long_run_of_short_handlers_is_not_overdue() {
+async fn consecutive_short_attempts_are_not_reported_as_one_hung_attempt() {
     let (observer, seen) = recorder(Interest::HANDLER);
     let steady = Handler::new("steady", async |_: Envelope<Placed>, _| {
         pass(secs(10)).await

@@ -263,7 +263,7 @@ fn invalid_bus_options_are_rejected_by_name() {
     }
 }
 
-/// A builder outside a runtime, for checks that need no time.
+/// A bus builder for tests that run without a tokio runtime.
 fn memory_outside() -> RelayBusBuilder<MemoryStore> {
     relaybus::RelayBus::builder(MemoryStore::new())
 }
@@ -332,7 +332,7 @@ async fn first_claim(options: DispatcherOptions) -> Option<usize> {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_claim_asks_for_a_batch_of_at_most_the_free_slots() {
+async fn the_claim_size_is_limited_by_the_free_slots_and_the_batch_size() {
     assert_eq!(first_claim(DispatcherOptions::default()).await, Some(10));
     assert_eq!(
         first_claim(DispatcherOptions::default().concurrency(4)).await,
@@ -393,7 +393,7 @@ async fn a_bus_without_a_dispatcher_claims_nothing() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn setup_store_chooses_between_setup_and_verification() {
+async fn startup_only_verifies_the_store_if_store_setup_is_disabled() {
     for (setup, expected) in [(true, "setup"), (false, "verify")] {
         let store = Probe::new(MemoryStore::new());
         let bus = builder(store.clone()).setup_store(setup).build().unwrap();
@@ -539,7 +539,7 @@ async fn purges_use_the_configured_retention_and_can_be_disabled() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_failing_clean_up_is_tried_again_at_its_next_time() {
+async fn a_failed_cleanup_is_retried_at_the_next_scheduled_time() {
     let store = Probe::new(MemoryStore::new());
     store.once("purge", Fault::Fail);
     let bus = builder(store.clone()).build().unwrap();

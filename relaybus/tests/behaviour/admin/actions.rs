@@ -1,5 +1,5 @@
-//! Admin actions: pauses, hand-overs and purges, rejected actions, and the CLI command of each
-//! action.
+//! Admin actions: pausing, purging, and reassigning deliveries to another handler (a hand-over).
+//! Also tests rejected actions and the CLI command of each action.
 
 use relaybus::DispatcherOptions;
 use relaybus::admin::{Action, Count, Why};
@@ -64,7 +64,7 @@ async fn an_action_that_matched_nothing_when_planned_changes_nothing_when_execut
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_give_up_action_skips_a_delivery_that_was_claimed_after_planning() {
+async fn manual_dead_lettering_skips_a_delivery_that_was_claimed_after_the_action_was_planned() {
     let shop = Shop::new();
     shop.publish("h#e", "takes 5").await;
     let plan = shop
@@ -77,8 +77,9 @@ async fn the_give_up_action_skips_a_delivery_that_was_claimed_after_planning() {
     shop.handled.until(1).await;
 }
 
+/// The reassignment can also be reversed.
 #[tokio::test(start_paused = true)]
-async fn a_hand_over_keeps_key_order_and_can_be_reversed() {
+async fn reassigning_deliveries_to_another_handler_keeps_key_order() {
     let shop = Shop::new();
     shop.publish_many("old#k:", 600, "").await;
     let plan = shop.plan(hand_over("old", "typo")).await;
@@ -91,7 +92,7 @@ async fn a_hand_over_keeps_key_order_and_can_be_reversed() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_hand_over_plan_warns_about_duplicates_unhandled_types_and_pauses() {
+async fn a_plan_to_reassign_deliveries_warns_about_duplicates_unhandled_types_and_pauses() {
     let shop = Shop::new();
     shop.publish("old#both", "").await;
     shop.publish("new#both", "").await;
@@ -110,7 +111,7 @@ async fn a_hand_over_plan_warns_about_duplicates_unhandled_types_and_pauses() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_hand_over_that_deletes_dead_letters_needs_the_same_confirmation_as_a_discard() {
+async fn reassigning_deliveries_needs_confirmation_to_delete_many_dead_letters() {
     let shop = Shop::new();
     shop.publish_many("old#a", 600, "dies no").await;
     shop.publish_many("old#both", 101, "dies no").await;
@@ -129,7 +130,7 @@ async fn a_hand_over_that_deletes_dead_letters_needs_the_same_confirmation_as_a_
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_resume_warns_when_another_pause_remains() {
+async fn resuming_a_key_warns_if_the_whole_handler_is_still_paused() {
     let shop = Shop::new();
     for text in [None, Some("k")] {
         shop.act(Action::Pause(target("h", text))).await;
@@ -188,7 +189,7 @@ async fn unsafe_actions_are_rejected_at_planning_and_at_execution() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_purge_measures_age_from_the_time_of_its_plan() {
+async fn the_cutoff_time_of_a_purge_is_fixed_when_the_purge_is_planned() {
     let shop = Shop::new();
     shop.publish_many("h#old", 600, "").await;
     shop.publish("h#dead", "dies no").await;
@@ -227,7 +228,7 @@ fn suggested_cli_commands_are_safe_to_paste_into_a_shell() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_hand_over_stops_when_a_worker_runs_the_old_handler_again() {
+async fn reassigning_deliveries_stops_when_a_worker_starts_with_the_old_handler() {
     let shop = Shop::new();
     shop.publish_many("old#e", 1_100, "takes 400").await;
     let plan = shop.plan(hand_over("old", "new")).await;

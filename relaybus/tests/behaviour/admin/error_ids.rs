@@ -33,7 +33,7 @@ fn error_messages_are_grouped_by_cause() {
 }
 
 #[test]
-fn the_fingerprint_uses_the_handler_the_error_name_and_only_the_first_line() {
+fn errors_are_grouped_by_handler_error_name_and_first_message_line() {
     let id = kind("h", "Error", "no");
     assert_ne!(kind("i", "Error", "no"), id);
     assert_ne!(kind("h", "TimeoutError", "no"), id);

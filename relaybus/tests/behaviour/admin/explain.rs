@@ -68,7 +68,7 @@ async fn following_the_suggested_remedies_completes_a_delivery() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_blocked_delivery_shows_the_reason_and_remedies_of_the_delivery_that_blocks_it() {
+async fn the_explanation_of_a_blocked_delivery_describes_the_blocking_delivery() {
     let shop = Shop::new();
     shop.publish("h#k:first", "fails locked").await;
     shop.publish_many("h#k:", 4, "").await;
@@ -99,7 +99,7 @@ async fn a_blocked_delivery_shows_the_reason_and_remedies_of_the_delivery_that_b
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_handler_without_free_slots_is_explained_as_busy_until_its_session_is_ended() {
+async fn the_explanation_of_a_waiting_delivery_says_when_all_slots_are_busy() {
     let shop = Shop::new();
     shop.publish_many("h#e", 5, "takes 900").await;
     let _worker = started(shop.bus().handler(shop.handler("h").concurrency(2))).await;
@@ -171,7 +171,7 @@ async fn a_due_delivery_that_an_idle_worker_does_not_claim_is_reported_as_late()
 }
 
 #[tokio::test(start_paused = true)]
-async fn explain_mentions_a_discard_only_if_it_could_have_removed_the_delivery() {
+async fn the_explanation_of_a_deleted_delivery_lists_only_matching_discard_actions() {
     let shop = Shop::new();
     shop.publish("h#k:dead", "dies no").await;
     shop.publish("h#j:done", "").await;

@@ -1,5 +1,4 @@
-//! Workers' reports: their identity, their built-in metrics per minute and hour, and their
-//! versions.
+//! The status reports that workers store: identity, version, and metrics per minute and hour.
 
 use relaybus::DispatcherOptions;
 use relaybus::admin::{Figure, WorkerState};
@@ -64,7 +63,7 @@ async fn per_minute_metrics_of_workers_are_merged_without_double_counting() {
     assert_eq!(rows(&shop, ReportKind::Minute).await.len(), 7);
     let parts = rows(&shop, ReportKind::WorkerMinute).await;
     assert_eq!(parts.len(), 6);
-    // A new worker continues the merging, whichever worker did it before.
+    // Replace all workers. The new worker must merge the metrics rows that they left.
     for worker in workers {
         worker.stop().await.unwrap();
     }
@@ -111,7 +110,7 @@ async fn hourly_metrics_are_kept_for_ninety_days() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_version_is_recorded_once_per_deployment_including_a_rollback() {
+async fn each_deployment_or_rollback_records_the_service_version_once() {
     let shop = Shop::new();
     for (service, version) in [("a", "1"), ("b", "1"), ("a", "1"), ("a", "2"), ("a", "1")] {
         let bus = shop
@@ -184,7 +183,7 @@ async fn a_worker_with_several_sessions_is_listed_once_until_it_stops() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_worker_with_reports_disabled_is_listed_by_its_session() {
+async fn a_worker_is_listed_even_if_its_status_reports_are_disabled() {
     let shop = Shop::new();
     let _worker = started(shop.bus().reports(false).handler(shop.handler("h"))).await;
     shop.publish("h#e", "").await;

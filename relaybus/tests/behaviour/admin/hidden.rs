@@ -51,7 +51,7 @@ async fn troubled(fields: &str, message: &str) -> Shop {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_redacted_value_appears_in_no_response_however_an_error_quotes_it() {
+async fn a_redacted_value_stays_hidden_when_quoted_in_an_error_message() {
     let long = format!("QQQ{}", "x".repeat(5_000));
     for (fields, message) in [
         (r#""password":"QQQ""#, "wrong: QQQ"),
@@ -77,8 +77,8 @@ async fn a_redacted_value_appears_in_no_response_however_an_error_quotes_it() {
         let admin = shop.admin.clone().hide(["email"]);
         for admin in [admin.clone(), admin.at_most(Level::Look)] {
             assert!(!everything(&admin).await.contains("QQQ"), "{message}");
-            // A search decodes Unicode escapes, so `does`, which holds the message, must be
-            // redacted too.
+            // The payload field `does` also holds the secret, as Unicode escapes. A search decodes
+            // those, so redact that field too.
             assert_eq!(
                 admin.hide(["does"]).find("QQQ", None).await.unwrap().events,
                 []
@@ -107,7 +107,7 @@ async fn redaction_leaves_the_rest_of_the_payload_unchanged() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn view_only_access_shows_error_patterns_and_no_payloads() {
+async fn view_only_access_hides_payloads_and_the_values_in_error_messages() {
     let shop = troubled(r#""town":"Lisbon""#, "no account for \"Alice\"").await;
     let reader = shop.admin.at_most(Level::Read);
     let looker = reader
@@ -124,7 +124,7 @@ async fn view_only_access_shows_error_patterns_and_no_payloads() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_action_requires_full_access_for_both_the_admin_and_the_actor() {
+async fn an_action_is_forbidden_if_the_admin_api_or_the_user_is_read_only() {
     let shop = Shop::new();
     let plan = shop.plan(Action::Pause(target("h", None))).await;
     for (of_admin, of_actor) in [(Level::Read, Level::Act), (Level::Act, Level::Read)] {

@@ -8,7 +8,7 @@ use super::shop::{Shop, handler, id, key, says};
 use crate::kit::{crash_with_everything, pass, secs, start_time};
 
 #[tokio::test(start_paused = true)]
-async fn pagination_covers_the_deliveries_of_all_handlers() {
+async fn pagination_returns_the_deliveries_of_all_handlers() {
     let shop = Shop::new();
     shop.publish("b#held", "").await;
     crash_with_everything(&shop.store, shop.clock.now(), "b").await;
@@ -102,7 +102,7 @@ async fn error_groups_are_counted_and_paginated() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn find_locates_an_event_by_any_of_its_ids_or_by_payload_text() {
+async fn a_search_finds_an_event_by_any_of_its_ids_or_by_payload_text() {
     let shop = Shop::new();
     let trace = "4bf92f3577b34da6a3ce929d0e0e4736";
     shop.publish_with(
@@ -159,7 +159,7 @@ async fn only_uuid_event_ids_can_be_looked_up_by_prefix() {
         &resolve("h#0193d2b9").await.unwrap_err().to_string(),
         "several events",
     );
-    // A custom id is not a prefix: an action on the missing `invoice-12` must not affect
+    // Custom ids must match exactly: an action on the missing `invoice-12` must not affect
     // `invoice-123`.
     shop.publish("h#invoice-123", "").await;
     assert_eq!(resolve("h#invoice-12").await.unwrap(), id("h#invoice-12"));

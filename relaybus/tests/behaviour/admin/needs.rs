@@ -34,7 +34,7 @@ async fn delays_and_a_few_retries_are_not_reported_as_problems() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn retries_stay_a_problem_long_after_their_attempts_failed() {
+async fn pending_retries_are_still_reported_as_a_problem_minutes_after_the_last_failure() {
     let shop = Shop::new();
     let _worker = shop.worker("h").await;
     shop.publish_many("h#e", 7, "fails down").await;
@@ -73,7 +73,8 @@ async fn problems_are_sorted_by_severity_and_their_remedies_resolve_them() {
     shop.publish("daily#d", "").await;
     pass(secs(430)).await;
     let mut overview = shop.admin.overview().await.unwrap();
-    // The shop addresses each event to one handler, although all handlers take its type.
+    // Ignore reports of missed events. They arise because the fixture delivers each event to only
+    // one of the handlers of its type.
     overview
         .needs
         .retain(|need| need.kind != relaybus::admin::NeedKind::Missed);
@@ -126,7 +127,7 @@ async fn problems_are_sorted_by_severity_and_their_remedies_resolve_them() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_handler_is_failing_while_most_attempts_fail() {
+async fn a_handler_is_reported_as_failing_while_most_attempts_fail() {
     let shop = Shop::new();
     let _worker = shop.worker("h").await;
     shop.publish_many("h#e", 12, "fails down").await;
@@ -142,7 +143,7 @@ async fn a_handler_is_failing_while_most_attempts_fail() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_hung_attempt_is_one_problem_and_the_suggested_steps_stop_it() {
+async fn the_suggested_remedies_stop_a_hung_attempt() {
     let shop = Shop::new();
     shop.publish("h#k:0", "takes 4000").await;
     shop.publish_many("h#k:1", 2, "").await;
@@ -204,7 +205,7 @@ async fn the_report_of_a_starved_handler_names_the_handler_that_holds_the_slots(
 }
 
 #[tokio::test(start_paused = true)]
-async fn explain_mentions_slot_sharing_only_while_it_limits_the_handler() {
+async fn an_explanation_mentions_slot_sharing_only_while_the_handler_cannot_use_all_slots() {
     let shop = Shop::new();
     let bus = shop.bus().handler(shop.handler("slow"));
     let _worker = started(bus.handler(shop.handler("quick"))).await;
@@ -222,7 +223,7 @@ async fn explain_mentions_slot_sharing_only_while_it_limits_the_handler() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_service_that_is_down_is_not_taken_for_a_removed_handler() {
+async fn the_handlers_of_a_stopped_service_are_not_reported_as_removed() {
     let shop = Shop::new();
     let billing = started(
         shop.bus()
@@ -244,7 +245,8 @@ async fn a_service_that_is_down_is_not_taken_for_a_removed_handler() {
         ("relaybus handlers mail.send", None)
     );
     says(&need.detail, "No worker of billing is running");
-    // `mail.sender` also gets this event, so it does not look like a new name of the stopped handler.
+    // Give `mail.sender` the event too, so that the overview does not assume that the stopped
+    // handler was renamed to `mail.sender`.
     shop.publish("mail.sender#e", "").await;
     let need = shop.needs().await.remove(0);
     assert_eq!(
@@ -255,7 +257,7 @@ async fn a_service_that_is_down_is_not_taken_for_a_removed_handler() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_blocked_key_is_found_among_failures_that_block_nothing() {
+async fn a_blocked_key_is_reported_even_among_many_other_failing_deliveries() {
     let shop = Shop::new();
     for n in 0..40 {
         shop.publish(&format!("h#k{n}:0"), "fails no").await;
@@ -282,7 +284,7 @@ async fn a_blocked_key_is_found_among_failures_that_block_nothing() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn no_hand_over_is_suggested_to_a_handler_that_also_received_the_event() {
+async fn reassigning_a_delivery_is_not_suggested_if_the_other_handler_also_received_the_event() {
     let shop = Shop::new();
     shop.publish("mail.confirm#e", "").await;
     shop.publish("mail.confirmed#e", "").await;
@@ -317,7 +319,7 @@ async fn a_rate_limited_tenant_does_not_hide_the_backlog_of_another() {
             count
         ]
     };
-    // 150 deliveries are more than the overview samples.
+    // The overview reads only a sample of the deliveries, and 150 exceeds the sample size.
     for limited in [3, 150] {
         let shop = Shop::new();
         let send = Handler::new("h", |mail: Envelope<Mail>, _| async move {

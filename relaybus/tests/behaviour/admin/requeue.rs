@@ -179,7 +179,8 @@ async fn another_operator_can_continue_an_interrupted_requeue_at_the_same_rate()
             "relaybus actions continue 1"
         )
     );
-    // The requeued deliveries are dead-lettered again, too late to be part of the selection.
+    // The requeued deliveries fail again. The plan predates these new dead letters and must skip
+    // them.
     shop.drain("h").await;
 
     let done = shop
@@ -264,7 +265,7 @@ async fn an_abandoned_action_skips_its_remaining_steps() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_plan_warns_when_it_would_overtake_a_dead_letter_of_its_key() {
+async fn a_requeue_plan_warns_about_skipping_an_older_dead_letter_with_the_same_key() {
     let shop = Shop::new();
     for (delivery, does) in [
         ("h#k:1", "dies slow"),

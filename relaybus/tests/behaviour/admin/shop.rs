@@ -16,7 +16,8 @@ use relaybus::{BoxError, Envelope, Error, Handler, MemoryStore, RelayBus, RetryP
 
 use crate::kit::{Seen, pass, secs, start_time};
 
-/// `does` is `dies <message>`, `fails <message>`, `takes <seconds>`, or anything else to succeed.
+/// An event whose `does` field controls the handler: `dies <message>` fails permanently, `fails
+/// <message>` causes a retry, and `takes <seconds>` sleeps. Any other text succeeds.
 #[derive(relaybus::Event, serde::Serialize, serde::Deserialize)]
 #[event("job.v1")]
 struct Job {

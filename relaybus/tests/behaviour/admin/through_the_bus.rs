@@ -208,7 +208,7 @@ async fn a_requeue_by_id_is_recorded_in_the_audit_log() {
 }
 
 #[tokio::test]
-async fn the_default_requeue_statistics_and_backlog_methods_fail_without_an_admin_store() {
+async fn requeues_and_statistics_fail_on_a_store_without_admin_support() {
     use relaybus::memory::{Memory, MemorySession, MemoryTransaction};
     use relaybus::store::{EventStore, forward_store};
 
@@ -252,8 +252,9 @@ async fn a_requeue_wakes_the_dispatcher() {
     bus.stop().await.unwrap();
 }
 
+/// The id of a purged event can be published again.
 #[tokio::test(start_paused = true)]
-async fn a_purge_deletes_what_is_past_its_retention_and_forgets_its_ids() {
+async fn a_purge_deletes_events_and_dead_letters_after_their_retention_periods() {
     let bus = with_dead_letters(MemoryStore::new()).await;
     bus.publish_detached(placed("x", 500))
         .id("known")

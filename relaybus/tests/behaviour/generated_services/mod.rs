@@ -96,9 +96,9 @@ impl Run {
         (0..self.service.consumers.len()).filter(is_late).collect()
     }
 
-    /// Checks a long wait against a weaker bound. When a burst needs every slot, the oracle makes
-    /// later events wait, but the bus must keep serving other handlers. The burst is therefore
-    /// compared with an oracle that runs it last, on four fifths of the slots.
+    /// Returns an error message if the consumer waited longer than slot sharing can justify. The
+    /// bus reserves slots for other handlers during a burst. To allow for that, the reference
+    /// scheduler here has only 80% of the slots and gives this consumer the lowest priority.
     fn unexplained_wait(&self, consumer: usize) -> Option<String> {
         let slots = self.service.slots - self.service.slots / 5;
         let oracle = oracle::starts(&self.service, &self.traffic, slots, Some(consumer));
@@ -110,9 +110,10 @@ impl Run {
             .then(|| format!("consumer {consumer} waited {wait:?} at p95, and may wait {bound:?}"))
     }
 
-    /// Returns an error message if a tenth of the events of the lightly loaded last consumer waited more than
-    /// two poll intervals. Some may be late, because a slow handler can take the last free slot. Events
-    /// before the consumer's first call are ignored, because other handlers may use every slot until then.
+    /// Returns an error message if at least 10% of the lightly loaded handler's events waited more
+    /// than two poll intervals. A few late events are normal, because a slow handler can take the
+    /// last free slot. The check starts at the handler's first call, because no slot is reserved
+    /// for it until then.
     fn late_bystander(&self) -> Option<String> {
         let own = self.waits(&self.starts, self.service.consumers.len() - 1);
         let first_call = own.clone().map(|wait| wait.end).min().unwrap();

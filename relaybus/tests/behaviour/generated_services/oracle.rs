@@ -1,4 +1,4 @@
-//! The model: whenever a slot is free, it starts the oldest runnable delivery.
+//! The reference scheduler: whenever a slot is free, it starts the oldest runnable delivery.
 
 use std::collections::{BTreeSet, HashSet};
 use std::time::Duration;

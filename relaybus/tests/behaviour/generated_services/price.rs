@@ -1,4 +1,4 @@
-//! Checks the price of sharing: the slots that are idle while runnable work has waited for two polls.
+//! Checks that sharing slots between handlers leaves few slots idle while deliveries are waiting.
 
 use std::collections::HashMap;
 use std::time::Duration;
@@ -12,9 +12,9 @@ const TICK: Duration = ms(10);
 /// The allowance for slots that are idle while the dispatcher polls handlers without due deliveries.
 const SEARCHING: f64 = 0.05;
 
-/// Checks that at most a fifth of the slots, or one slot, is idle on average over ten poll intervals. The
-/// dispatcher keeps slots free briefly after a burst, so only an excess that lasts three poll intervals
-/// counts.
+/// Returns an error message if too many slots are idle. The limit is 20% of the slots, but at least
+/// one. It applies to the average over ten poll intervals, and to any spike that lasts three.
+/// Shorter spikes are normal after a burst.
 pub(super) fn violation(
     service: &Service,
     traffic: &[Delivery],
@@ -61,7 +61,8 @@ fn idle_slots(
                 busy[at] += 1;
             }
         }
-        // A delivery that waits during a batch may be a part of that batch.
+        // While a batch runs, do not count the handler's other deliveries as waiting for a slot:
+        // they may belong to that batch.
         let limit = if consumer.batch() > 1 {
             1
         } else {

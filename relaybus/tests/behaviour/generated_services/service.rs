@@ -1,4 +1,4 @@
-//! Draws a service and its traffic from a seed.
+//! Generates a random service and its traffic from a seed.
 
 use std::time::Duration;
 
@@ -43,7 +43,7 @@ pub(super) struct Stream {
 pub(super) struct Consumer {
     pub(super) stream: usize,
     pub(super) kind: Kind,
-    /// A handler's own limit.
+    /// The handler's `concurrency` option.
     pub(super) concurrency: Option<usize>,
     /// The mean duration of a call. A call may be shorter or longer by the fraction `spread`.
     pub(super) call: Duration,
@@ -93,7 +93,8 @@ impl Service {
         service
     }
 
-    /// An overloaded service, and a last handler with five calls of 5 ms per second.
+    /// Generates an overloaded service, then adds a lightly loaded handler: five 5 ms calls per
+    /// second.
     pub(super) fn draw_with_bystander(rng: &mut Rng) -> Self {
         let mut service = Self {
             load: 1.5,
@@ -119,13 +120,14 @@ impl Service {
         service
     }
 
-    /// Sets the rates so that neither the handlers, nor the routes, nor one consumer or key has more than `load`.
+    /// Scales the event rates so that no slot pool, consumer or key has a utilization above `load`.
     fn scale_to_load(&mut self) {
         let needs = |service: &Self, one: &Consumer| {
             let occupies = one.call + service.overhead(one);
             service.streams[one.stream].per_second * occupies.as_secs_f64() * (1.0 + one.failing)
         };
-        // Scale repeatedly, so that other streams add the load that a capped stream cannot.
+        // Some streams reach their maximum rate. Repeat, so that the others make up the missing
+        // load.
         for _ in 0..STREAMS {
             let mut pools = [0.0_f64; 2];
             for one in &self.consumers {
@@ -144,8 +146,8 @@ impl Service {
         }
     }
 
-    /// How long a delivery occupies its slot besides the call. It waits for the current dispatch cycle and then for its
-    /// own. A transaction adds its start and its commit.
+    /// How long a delivery holds its slot while waiting for the store: two dispatch cycles, plus a
+    /// begin and a commit if the handler is transactional.
     pub(super) fn overhead(&self, consumer: &Consumer) -> Duration {
         match consumer.kind {
             Kind::Plain | Kind::Route => 2 * self.latency,
@@ -153,7 +155,7 @@ impl Service {
         }
     }
 
-    /// The configured limit: one of several routes gets half of the slots.
+    /// The most slots that the consumer may use. If there are several routes, each may use half.
     pub(super) fn limit(&self, consumer: &Consumer) -> usize {
         let routes = self.consumers.iter().filter(|one| one.kind == Kind::Route);
         match consumer.kind {
@@ -167,7 +169,8 @@ impl Service {
         all.filter(move |(_, one)| one.stream == stream)
     }
 
-    /// The deliveries of 20 to 200 s, ordered by event and consumer. Events are numbered in the order of publishing.
+    /// Generates 20 to 200 s of traffic. The deliveries are sorted by publishing order, then by
+    /// consumer.
     pub(super) fn traffic(&self, rng: &mut Rng) -> Vec<Delivery> {
         let rate = |one: &Consumer| self.streams[one.stream].per_second;
         let seconds = MAX_DELIVERIES / self.consumers.iter().map(rate).sum::<f64>();

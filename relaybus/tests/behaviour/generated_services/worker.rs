@@ -130,7 +130,7 @@ fn consume<E: Event>(
     )
 }
 
-/// Makes the calls of all handlers, and is the routes' broker.
+/// Simulates and records every handler call. It also acts as the broker for the routes.
 #[derive(Debug)]
 struct Recorder {
     clock: VirtualClock,

@@ -30,9 +30,9 @@ impl Logged {
 
     /// Captures lines and spans at this level and above.
     pub(crate) fn up_to(level: Level) -> Self {
-        // With only one subscriber, `tracing` caches whether a log call is enabled from the first
-        // thread that reaches it, which may belong to another test. A second subscriber makes it
-        // consult all subscribers.
+        // `tracing` caches whether each log statement is enabled. With one subscriber, another
+        // test's thread could cache "disabled". A second subscriber makes `tracing` ask all
+        // subscribers.
         static SECOND: LazyLock<Dispatch> =
             LazyLock::new(|| Dispatch::new(Capture(Level::ERROR, Arc::default())));
         LazyLock::force(&SECOND);

@@ -125,7 +125,7 @@ pub(crate) const fn secs(secs: u64) -> Duration {
     Duration::from_secs(secs)
 }
 
-/// Waits for `future`, at most two hours, which are mostly virtual.
+/// Waits for `future` with a two-hour timeout. In most tests, that time is virtual.
 #[allow(clippy::disallowed_methods, reason = "a test that hangs must fail")]
 pub(crate) async fn soon_or_fail<F: Future>(future: F) -> F::Output {
     tokio::time::timeout(secs(7200), future)

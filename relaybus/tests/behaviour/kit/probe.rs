@@ -40,10 +40,10 @@ pub(crate) struct Take {
     /// Virtual time since the store was made.
     pub(crate) at: Duration,
     pub(crate) completed: usize,
-    /// The limit of the claim, if it had one.
+    /// The most deliveries that this cycle could claim, or `None` if it requested none.
     pub(crate) claim: Option<usize>,
     pub(crate) renew: bool,
-    /// The number of settlements sent before this cycle.
+    /// The number of calls to `EventStore::settle` before this cycle.
     pub(crate) settlements: usize,
     /// The number of deliveries that this cycle claimed.
     pub(crate) claimed: usize,
