@@ -22,6 +22,10 @@ Usage: cargo run -p quickstart [-- OPTIONS]
   --metrics ADDR serve this process's Prometheus metrics at ADDR until Ctrl-C (needs `--features metrics`)
   --help         print this help";
 
+/// The environment variable that passes the store URL to a worker. The URL may contain a password, and other users can
+/// read a process's command line.
+pub const WORKER_STORE: &str = "QUICKSTART_WORKER_STORE";
+
 /// The parsed options, which [`HELP`] describes.
 #[derive(Clone, Debug)]
 pub struct Options {
@@ -70,6 +74,12 @@ impl Options {
                 "--worker" => options.worker = true,
                 _ => return Err(format!("`{argument}` is not an option: see `--help`")),
             }
+        }
+        if options.worker
+            && !has_store
+            && let Ok(store) = std::env::var(WORKER_STORE)
+        {
+            options.store = store;
         }
         // Use a separate file, because pausing or discarding in the dashboard would fail the next normal run's check.
         if options.web && !has_store {

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use relaybus::{BoxError, RelayBus};
 
+use crate::options::WORKER_STORE;
 use crate::report::say;
 use crate::without_password;
 
@@ -31,7 +32,8 @@ impl Workers {
         for _ in 0..count {
             let mut command = Command::new(std::env::current_exe()?);
             let worker = command
-                .args(["--worker", "--store", store])
+                .arg("--worker")
+                .env(WORKER_STORE, store)
                 .stdin(Stdio::piped())
                 .spawn()?;
             say(format_args!("worker {} started", worker.id()));

@@ -422,6 +422,13 @@ fn three_workers_killed(folder: &Folder, times: u64, store: &[&str], rows: impl 
         // Only the workers run handlers, so new rows show that they are at work.
         wait_for_new_rows(&mut parent, || rows("order_log"));
         let pid = pids.swap_remove(usize::try_from(random()).unwrap() % pids.len());
+        if cfg!(target_os = "linux") {
+            let arguments = std::fs::read_to_string(format!("/proc/{pid}/cmdline")).unwrap();
+            assert!(
+                !arguments.contains("://"),
+                "other users can read the store URL: {arguments:?}"
+            );
+        }
         assert!(
             Command::new("sh")
                 .args(["-c", &format!("kill -KILL {pid}")])
