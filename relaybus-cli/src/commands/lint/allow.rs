@@ -4,6 +4,9 @@
 //! A trailing comment applies to its own line. A comment on a separate line applies to the next line of code.
 
 use std::collections::HashMap;
+use std::ops::Range;
+
+use proc_macro2::{LineColumn, TokenStream, TokenTree};
 
 use super::Rule;
 
@@ -29,11 +32,19 @@ impl Comments {
     /// Finds the suppression comments in a source file.
     pub(crate) fn of(text: &str) -> Self {
         let lines: Vec<&str> = text.lines().collect();
+        let literals = literal_ranges(text.parse().unwrap_or_default());
         let mut by_line = HashMap::new();
         for (index, line) in lines.iter().enumerate() {
-            let Some((before, comment)) = line.split_once("//") else {
+            let Some((start, _)) = line.match_indices("//").find(|(start, _)| {
+                let at = LineColumn {
+                    line: index + 1,
+                    column: line[..*start].chars().count(),
+                };
+                !literals.iter().any(|literal| literal.contains(&at))
+            }) else {
                 continue;
             };
+            let (before, comment) = (&line[..start], &line[start + 2..]);
             let Some((rule, rest)) = comment
                 .trim_start()
                 .strip_prefix(MARK)
@@ -74,6 +85,21 @@ impl Comments {
     }
 }
 
+/// Returns the source range of each literal, because `//` inside a string does not start a comment.
+fn literal_ranges(tokens: TokenStream) -> Vec<Range<LineColumn>> {
+    let mut ranges = Vec::new();
+    for tree in tokens {
+        match tree {
+            TokenTree::Group(group) => ranges.extend(literal_ranges(group.stream())),
+            TokenTree::Literal(literal) => {
+                ranges.push(literal.span().start()..literal.span().end())
+            }
+            TokenTree::Ident(_) | TokenTree::Punct(_) => {}
+        }
+    }
+    ranges
+}
+
 fn next_code(lines: &[&str], after: usize) -> usize {
     let is_code = |line: &str| !line.trim().is_empty() && !line.trim_start().starts_with("//");
     (after + 1..lines.len())
@@ -84,6 +110,23 @@ fn next_code(lines: &[&str], after: usize) -> usize {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn slashes_inside_a_string_do_not_start_a_comment() {
+        for (code, is_allowed) in [
+            (r#"get("http://a"); ALLOW"#, true),
+            (r#"get('"', "ééé", r"http://a"); ALLOW"#, true),
+            (r#"get("ALLOW");"#, false),
+            ("get(url); // an example: ALLOW", false),
+        ] {
+            let text = code.replace("ALLOW", "// relaybus-lint: allow(external_call): local");
+            assert_eq!(
+                Comments::of(&text).allow(Rule::ExternalCall, 1),
+                is_allowed,
+                "{text}"
+            );
+        }
+    }
 
     #[test]
     fn an_allow_comment_applies_to_its_own_line_or_the_next_line_of_code() {
