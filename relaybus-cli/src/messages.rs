@@ -17,6 +17,12 @@ const OTHER_NAMES: [(&[&str], &str); 6] = [
     (&["search"], "find"),
 ];
 
+/// The example URLs in the stores' error messages. Their password is a placeholder, so they are not masked.
+const EXAMPLE_URLS: [&str; 2] = [
+    "`postgres://user:password@host:port/database`",
+    "`mongodb://user:password@host:27017/database?option=value`",
+];
+
 pub(crate) fn print_usage(mut usage: clap::Error, arguments: &[OsString]) {
     if let Some(ContextValue::String(typed)) = usage.get(ContextKind::InvalidSubcommand)
         && let Some((_, meant)) = OTHER_NAMES
@@ -37,6 +43,11 @@ pub(crate) fn print_usage(mut usage: clap::Error, arguments: &[OsString]) {
 
 /// Masks the passwords in `text`. A password from `arguments` is masked even if it contains characters that end a URL.
 pub(crate) fn masked(text: &str, arguments: &[OsString]) -> String {
+    for example in EXAMPLE_URLS {
+        if let Some((before, after)) = text.split_once(example) {
+            return [masked(before, arguments), masked(after, arguments)].join(example);
+        }
+    }
     let mut text: String = text.to_owned();
     for argument in arguments.iter().filter_map(|argument| argument.to_str()) {
         let login: Option<&str> = argument

@@ -64,6 +64,20 @@ async fn no_store_reveals_the_password() {
 }
 
 #[test]
+fn the_cli_does_not_redact_the_example_url_in_an_error() {
+    for scheme in ["postgres", "mongodb"] {
+        let url = format!("{scheme}://user:{SECRET}@127.0.0.1:x/app");
+        let output = Command::new(env!("CARGO_BIN_EXE_relaybus"))
+            .args(["status", "--store", &url])
+            .output()
+            .unwrap();
+        let printed = String::from_utf8(output.stderr).unwrap();
+        assert!(printed.contains("://user:password@host"), "{printed}");
+        assert!(!printed.contains(SECRET), "{printed}");
+    }
+}
+
+#[test]
 fn the_cli_does_not_reveal_the_password() {
     let mut leaks = Vec::new();
     for url in urls()
