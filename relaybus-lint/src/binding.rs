@@ -18,7 +18,7 @@ pub(crate) enum Binding {
     Reported,
     /// A transaction that was opened with `begin` or `begin_with`.
     Transaction,
-    /// A value whose type mentions these types.
+    /// A value that is not a known client. Holds each path in its type, such as `Arc` and `Repo` for `Arc<Repo>`.
     Typed(Vec<Path>),
 }
 
@@ -125,7 +125,7 @@ impl<'t> Let<'t> {
     }
 }
 
-/// The names in the patterns of the arms of a `match`.
+/// Returns the names of the variables that the arms of a `match` bind.
 pub(crate) fn arm_names(arms: &[TokenTree]) -> Vec<String> {
     let (mut names, mut start) = (Vec::new(), 0);
     for at in 0..arms.len() {
@@ -144,7 +144,7 @@ pub(crate) fn arm_names(arms: &[TokenTree]) -> Vec<String> {
     names
 }
 
-/// A `=` that is not part of another operator.
+/// Whether the token at `at` is a `=` that is not part of another operator.
 fn is_assignment(trees: &[TokenTree], at: usize) -> bool {
     let joins = |at: usize| matches!(trees.get(at), Some(TokenTree::Punct(punct)) if punct.spacing() == proc_macro2::Spacing::Joint);
     is_punct(trees, at, '=')

@@ -151,7 +151,7 @@ impl Index {
                 }
             }
             Item::Type(item) => {
-                // Treat a type alias as an import of the outermost path in its type.
+                // Treat a type alias as an import of its outer type, such as `Arc` in `type A = Arc<B>`.
                 if let Some(target) = type_paths(item.ty.to_token_stream()).into_iter().next() {
                     self.names(module)
                         .imports
@@ -347,7 +347,7 @@ pub(crate) fn uses(
     }
 }
 
-/// The imports among the statements of a block.
+/// Returns the names that the `use` statements in a block import.
 pub(crate) fn block_imports(group: &Group) -> Imports {
     let trees: Vec<TokenTree> = group.stream().into_iter().collect();
     let mut imports = Imports::new();

@@ -18,7 +18,8 @@ const MAX_DEPTH: Depth = Depth {
 #[derive(Clone, Copy)]
 struct Depth {
     imports: usize,
-    /// A glob's own path can come from another glob. Each such level multiplies the work by the number of globs.
+    /// The remaining depth for glob imports: the `b` in `use b::*` may itself come from `use a::*`. Each level
+    /// multiplies the work by the number of glob imports.
     globs: usize,
 }
 
@@ -74,7 +75,7 @@ impl<'i> Names<'i> {
         }
     }
 
-    /// The full paths in the type of the static or constant at `full`.
+    /// Looks up the static or constant `full`, and returns the full path of each type in its declaration.
     pub(crate) fn value(&self, full: &Path) -> Option<Vec<Path>> {
         let module = &full[..full.len().saturating_sub(1)];
         let paths = self.index.values.get(full)?;
@@ -92,7 +93,7 @@ impl<'i> Names<'i> {
         Some(self.index.resolve(module, path))
     }
 
-    /// The full paths in the type of a field of the type at `owner`.
+    /// Looks up `field` in the struct `owner`, and returns the full path of each type in the field's declaration.
     pub(crate) fn field(&self, owner: &Path, field: &str) -> Vec<Path> {
         let paths = self
             .index
@@ -209,7 +210,7 @@ impl Index {
 /// The names that `use` brings into a block.
 pub(crate) type Imports = HashMap<String, Path>;
 
-/// The paths in the tokens of a type, outermost first.
+/// Returns each path in a type, outermost first: `Arc` and then `reqwest::Client` for `Arc<reqwest::Client>`.
 pub(crate) fn type_paths(tokens: TokenStream) -> Vec<Path> {
     let trees: Vec<TokenTree> = tokens.into_iter().collect();
     let mut paths = Vec::new();

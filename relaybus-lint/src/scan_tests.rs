@@ -128,7 +128,7 @@ fn clients_in_nested_struct_fields_are_recognized() {
 }
 
 #[test]
-fn clients_are_followed_through_patterns_and_values() {
+fn external_calls_are_found_on_clients_in_pattern_variables_and_statics() {
     for (body, expected) in [
         ("if let Some(c) = &maybe { c.get(url); }", "c.get"),
         (

@@ -32,7 +32,7 @@ pub(crate) fn is_path_separator(trees: &[TokenTree], at: usize) -> bool {
     joint && is_punct(trees, at, ':') && is_punct(trees, at + 1, ':')
 }
 
-/// A `.` that is not part of `..`.
+/// Whether the token at `at` is a `.` that is not part of `..`.
 pub(crate) fn is_dot(trees: &[TokenTree], at: usize) -> bool {
     is_punct(trees, at, '.')
         && !is_punct(trees, at + 1, '.')
@@ -127,7 +127,7 @@ pub(crate) fn calls(trees: &[TokenTree], at: usize) -> bool {
     is_macro || group(trees, at, Delimiter::Parenthesis).is_some()
 }
 
-/// The name of a field or method.
+/// Returns the field name, tuple index or method name at `at`.
 pub(crate) fn member(trees: &[TokenTree], at: usize) -> Option<String> {
     match trees.get(at)? {
         TokenTree::Literal(index) => Some(index.to_string()),
@@ -147,7 +147,7 @@ mod tests {
     }
 
     #[test]
-    fn paths_end_where_their_call_begins() {
+    fn a_parsed_path_excludes_generics_call_arguments_and_fields() {
         for (text, segments, rest) in [
             ("a::b::c(1)", "a::b::c", 1),
             ("Vec::<Box<dyn Fn() -> u8>>::new()", "Vec::new", 1),

@@ -20,8 +20,8 @@ impl Walker<'_> {
         self.names.value(&self.resolve(path)).map(Binding::of_paths)
     }
 
-    /// Scans `match value { .. }` or `for pattern in value { .. }`, and classifies the patterns' variables like
-    /// `value`. Returns the index of the next token to scan.
+    /// Scans `match value { .. }` or `for pattern in value { .. }`, where the patterns' variables count as clients if
+    /// `value` holds a client. Returns the index of the next token to scan.
     pub(super) fn bound_block(&mut self, trees: &[TokenTree], at: usize, keyword: &str) -> usize {
         let Some(end) =
             (at + 1..trees.len()).find(|end| group(trees, *end, Delimiter::Brace).is_some())
@@ -86,7 +86,8 @@ impl Walker<'_> {
         self.binding_of_place(found.value)
     }
 
-    /// Classifies an expression such as `&name.field.clone()`. A block may follow it, as in `if let`.
+    /// Returns the kind of value, such as a client, that an expression like `&name.field.clone()` yields. Ignores a
+    /// block after the expression, as in `if let`.
     fn binding_of_place(&self, value: &[TokenTree]) -> Binding {
         let is_before =
             |at: &usize| is_punct(value, *at, '&') || word(value, *at).as_deref() == Some("mut");

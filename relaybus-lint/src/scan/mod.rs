@@ -398,8 +398,8 @@ impl Walker<'_> {
         }
     }
 
-    /// Enters a transaction if the group at `at` is the argument of `.transaction(..)`
-    /// and has a closure.
+    /// Records the start of a transaction if the parentheses at `at` pass a closure to `.transaction(..)` or
+    /// `.transaction_at(..)`. Returns whether a transaction was recorded.
     fn enter_closure(&mut self, trees: &[TokenTree], at: usize) -> bool {
         let Some(argument) = group(trees, at, Delimiter::Parenthesis) else {
             return false;
