@@ -263,8 +263,7 @@ async fn busy_pool(budgets: &mut Budgets) {
     for _ in 0..14 {
         open.push(store.begin(&defaults).await.unwrap());
     }
-    // Use the cheapest round, because on a busy machine a transaction can stop waiting for the committing transaction's
-    // connection.
+    // Use the cheapest round, because on a busy machine `begin` may time out waiting to reuse the connection.
     let mut least = u64::MAX;
     for _ in 0..40 {
         let before = proxy.counts();
@@ -281,7 +280,7 @@ async fn busy_pool(budgets: &mut Budgets) {
         open.push(store.begin(&defaults).await.unwrap());
     }
     budgets.check("busy pool: round trips around a transaction", least as f64);
-    // The application's query waits for no commit, and transactions can still use the whole pool.
+    // Check that the pool's last two connections are still available for queries and transactions.
     sqlx::query("SELECT 1").execute(store.pool()).await.unwrap();
     for _ in 14..16 {
         open.push(store.begin(&defaults).await.unwrap());

@@ -1,6 +1,6 @@
-//! Admin queries and actions read only one page and the rows that they count, according to the server's statistics.
-//! This holds with 1,000 deliveries and in a large store, whose size `RELAYBUS_CROWD` sets, whether or not the
-//! tables were analyzed.
+//! Admin queries and actions read only the rows that they return, change or count, according to the server's
+//! statistics. The tests use 1,000 deliveries and a large store (sized by `RELAYBUS_CROWD`), with and without
+//! `ANALYZE`.
 
 use std::sync::Arc;
 use std::time::Instant;
@@ -18,8 +18,8 @@ use crate::proxy::Proxy;
 use crate::requeue_costs::a_page_costs_at_most;
 
 const PAGE: usize = 20;
-/// Pages that every limit allows for new connections. A connection reads the first page of each of the 11 indexes when
-/// it first plans a statement, and timing decides how many of its 4 internal connections the store opens.
+/// Extra page reads allowed for new connections. The store opens up to 4, and each reads one page of each of the 11
+/// indexes when it first plans a statement.
 const CONNECTING: i64 = 4 * 11;
 
 /// The five equally large groups of deliveries in the test data.
@@ -240,7 +240,8 @@ async fn no_admin_query_reads_more_in_a_large_store() {
     let mut many = Crowd::new(size).await;
     many.ask_all().await;
     let mut cleaning = many.desk.run("VACUUM ANALYZE @deliveries, @events").await;
-    // With this name, the test waits for the connection to close, which is when it reports its reads.
+    // A connection reports its reads when it closes. Give this one the store's `application_name`, so that the test
+    // waits for it to close.
     let rename = sqlx::query("SELECT set_config('application_name', $1, false)");
     rename
         .bind(&many.desk.schema.name)
@@ -258,6 +259,6 @@ async fn a_requeue_by_id_costs_a_few_statements_per_page() {
     let builder = PostgresStore::with_options(proxy.options()).schema(&schema.name);
     let store = Arc::new(builder.build().unwrap());
     store.setup().await.unwrap();
-    // The count includes the `BEGIN`, `SET` and `COMMIT` statements around two queries and one step.
+    // The limit includes the `BEGIN`, `SET` and `COMMIT` statements around two queries and one write.
     a_page_costs_at_most(&store, 60, || proxy.counts().statements).await;
 }

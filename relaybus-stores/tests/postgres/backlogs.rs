@@ -17,7 +17,7 @@ async fn store(schema: &Schema) -> PostgresStore {
     store
 }
 
-/// Copies the only delivery of the event `of` `CROWD` times, with increasing ids and sequence numbers.
+/// Adds `CROWD` copies of one event's delivery, with increasing ids and sequence numbers. `of` is the event's id.
 async fn multiply(schema: &Schema, of: &str) {
     let text = format!(
         "INSERT INTO {0}.relaybus_deliveries (id, available_at, sequence, key, lane, handler, event_id)
@@ -104,7 +104,7 @@ async fn claims_skip_the_backlog_of_a_blocked_key() {
     worker
         .settle(Settlement::new(head[0].lease.clone(), verdict), at(1))
         .await;
-    // The backlog has the due time of its key's first delivery, so all of it is due before these events.
+    // The events below are due later than the whole backlog, so a scan by due time would reach the backlog first.
     store
         .append_alone(&named(&["unkeyed"], None, at(2)))
         .await

@@ -1,4 +1,4 @@
-//! Publishing through a pooler whose only server connection is the one of the publisher's transaction.
+//! Publishing through a pooler while the publisher's transaction holds the only server connection.
 
 use std::time::{Duration, SystemTime};
 
@@ -87,7 +87,7 @@ impl Service {
 #[tokio::test]
 async fn a_publisher_reads_the_subscriptions_in_its_transaction() {
     let service = Service::started(1).await;
-    // The bus checks whether an event without handlers is really unrouted.
+    // No handler is subscribed yet, so the event gets no deliveries.
     assert_eq!(
         service
             .publish(service.begin(READ_COMMITTED).await)
@@ -122,7 +122,7 @@ async fn a_bus_that_was_not_started_needs_no_second_connection() {
 }
 
 #[tokio::test]
-async fn an_outdated_snapshot_fails_only_while_the_pooler_has_no_connection() {
+async fn publishing_from_a_snapshot_older_than_a_subscription_needs_a_second_connection() {
     for server_connections in [1, 2] {
         let service = Service::started(server_connections).await;
         let mut handlers: usize = 0;
@@ -133,7 +133,7 @@ async fn an_outdated_snapshot_fails_only_while_the_pooler_has_no_connection() {
             match (service.publish(tx).await, server_connections) {
                 (Err(Error::SerializationFailure { .. }), 1) => break,
                 (Ok(deliveries), 2) if deliveries == handlers => break,
-                // On a busy machine, the second connection can miss its deadline.
+                // On a busy machine, reading the subscriptions on the second connection can time out. Try again.
                 (Err(Error::SerializationFailure { .. }), 2) if handlers < 5 => {}
                 other => panic!("{other:?}"),
             }
@@ -150,7 +150,7 @@ async fn an_outdated_snapshot_fails_only_while_the_pooler_has_no_connection() {
 
 /// Row-level security hides the subscriptions from the transaction's role.
 #[tokio::test]
-async fn the_subscriptions_are_reloaded_in_the_background_after_a_publish_has_given_up() {
+async fn a_publish_that_cannot_read_the_subscriptions_triggers_a_background_reload() {
     let service = Service::started(1).await;
     let schema: &str = &service.desk.schema.name;
     let mut owner: PgConnection = service.desk.run(&format!(
@@ -180,8 +180,8 @@ async fn the_subscriptions_are_reloaded_in_the_background_after_a_publish_has_gi
         .unwrap();
 }
 
-/// A store wrapper that panics at any operation that would need a second connection during a publish. The flag also
-/// allows `server_time`, which `publish_detached` calls before it holds a connection.
+/// A store wrapper that panics if a publish would need a second connection. If the `bool` is true, `server_time` is
+/// allowed, because `publish_detached` calls it before taking a connection.
 struct OneConnection(PostgresStore, bool);
 
 impl OneConnection {

@@ -305,7 +305,7 @@ async fn a_worker_finds_what_was_stored_before_the_clock_went_back() {
 /// A worker cannot compare its clock with that of another machine. It takes over such a session only after it has
 /// observed no renewal for a whole lease.
 #[tokio::test]
-async fn a_session_on_another_clock_is_observed_for_a_whole_lease_before_its_takeover() {
+async fn a_worker_waits_a_full_lease_before_taking_over_a_session_that_uses_another_clock() {
     let schema = Schema::new();
     let store = schema.builder().build().unwrap();
     store.setup().await.unwrap();
@@ -371,7 +371,8 @@ async fn a_fake_clock_causes_one_warning_and_the_suggested_fix_works() {
     }
 }
 
-/// Returns how many attempts a delayed event gets after the clock has passed its delay, and then after `RunNow`.
+/// Publishes a delayed event. Returns two attempt counts: after advancing `clock` past the delay, and after the admin
+/// action `RunNow`.
 async fn run_delayed(store: impl EventStore, clock: FakeClock) -> (usize, usize) {
     store.setup().await.unwrap();
     let builder = RelayBus::builder(store)

@@ -74,7 +74,7 @@ async fn a_deadlock_between_batches_costs_no_attempt() {
 }
 
 #[tokio::test]
-async fn without_the_sql_completion_function_deliveries_are_completed_and_committed_separately() {
+async fn deliveries_are_completed_even_if_the_sql_completion_function_is_missing() {
     for form in FORMS {
         let schema = Schema::new();
         let store = schema.builder().build().unwrap();
@@ -168,8 +168,8 @@ async fn run(sql: String) {
         .unwrap();
 }
 
-/// Directly after a publish, `commit` skips its check for an aborted transaction. Every accessor of the connection must
-/// enable that check again.
+/// Directly after a publish, `commit` skips its check for an aborted transaction. If the application has used the
+/// connection since then, `commit` must make the check.
 #[tokio::test]
 async fn a_statement_that_fails_after_the_last_publish_fails_the_commit() {
     let schema = Schema::new();

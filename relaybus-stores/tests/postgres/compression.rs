@@ -8,7 +8,7 @@ use crate::admin_kit::{Desk, open};
 use crate::kit::{Worker, at, connect, event};
 
 #[tokio::test]
-async fn lz4_applies_to_new_payloads_and_all_stay_readable() {
+async fn old_and_new_payloads_are_readable_after_enabling_lz4() {
     let mut connection = connect().await;
     // Older versions have only one compression method.
     if connection.server_version_num() < Some(140_000) {

@@ -1,5 +1,5 @@
-//! Runs the contract suite. Half of the cases use a completion history, and the release gate swaps the halves on the
-//! newest server. Each peer is a store with its own connections.
+//! Runs the tests that every store must pass. Half of them enable the completion history. Before a release, the other
+//! half does too, on the newest server. Stores that share a schema have separate connections.
 
 use relaybus_servers::halves;
 

@@ -59,8 +59,8 @@ impl Held {
         held
     }
 
-    /// Opens the connections and registers the handlers, until a publish takes one statement. The store reloads the
-    /// handler numbers whenever it has opened a connection.
+    /// Publishes until the connections are open and the handlers are cached, so that each later publish takes one
+    /// statement.
     async fn warm_up(&self, handlers: &[&str]) {
         let batch = |n: u64| {
             fresh(
@@ -217,7 +217,7 @@ async fn only_the_publish_with_a_conflicting_id_is_rejected() {
 
 /// Events with different times, types, headers and handlers share a statement, and each keeps its own values.
 #[tokio::test]
-async fn events_of_any_kind_share_a_statement() {
+async fn different_kinds_of_event_are_inserted_by_one_statement() {
     let mut held = Held::new().await;
     let handlers: [&[&str]; 5] = [&["h"], &[], &["h", "i", "j"], &["i"], &["h", "h"]];
     held.warm_up(&["h", "i", "j"]).await;
@@ -397,7 +397,7 @@ async fn a_lost_response_to_a_batch_fails_no_publish() {
     assert!(held.proxy.has_lost());
     assert!(answers.iter().all(Result::is_ok), "{answers:?}");
     assert_eq!(held.stored().await, (0..4).collect());
-    // The released publish may still be resending, and must not lose the next answer too.
+    // Wait for the previously stalled publish to finish, so that the next injected fault cannot hit it.
     held.holding.remove(0).await.unwrap().unwrap();
     // Repeat the check with a call that publishes one event, and a call that publishes five.
     for (number, count) in [(10, 1), (20, 5)] {

@@ -209,7 +209,7 @@ async fn a_closure_that_ends_its_transaction_gets_an_error() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_handler_that_keeps_another_role_is_told_to_reset_it() {
+async fn the_error_suggests_reset_role_if_a_handler_leaves_the_database_role_changed() {
     let schema: Schema = Schema::new();
     let store: PostgresStore = store(&schema).await;
     let bus: RelayBus<PostgresStore> = bus(&store, 1, &Arc::default());
@@ -230,7 +230,7 @@ const FATAL: &str = "CREATE TABLE fatal (n int); \
 /// A handler that terminates its own backend returns `Ok` every time, but its delivery is never completed. The retries
 /// must end, whether the connection is lost before the completion is written or during the commit.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_handler_that_ends_its_own_backend_becomes_a_dead_letter() {
+async fn a_delivery_is_dead_lettered_if_its_handler_keeps_killing_the_connection() {
     for sql in [
         "SELECT pg_terminate_backend(pg_backend_pid())",
         "INSERT INTO fatal VALUES (1)",
@@ -249,7 +249,7 @@ async fn a_handler_that_ends_its_own_backend_becomes_a_dead_letter() {
         .await
             == 0
         {
-            // `drain` returns the first lost connections as store errors. A dispatcher would report them instead.
+            // The first few lost connections cost no attempt, and `drain` returns them as errors. Count them.
             free += u32::from(bus.drain().await.is_err());
             assert!(free < 10, "{sql}: it is tried without end");
         }

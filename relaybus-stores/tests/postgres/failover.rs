@@ -1,7 +1,7 @@
 //! Workers that keep running through a failover to a standby that lacks the last commits.
 //!
-//! The standby is promoted at the moment from which commits are to be lost, and gets the primary's address later. The
-//! tests in `matrix` run in the release gate.
+//! To lose commits, a test promotes the standby early and redirects clients to it later. The tests in `matrix` run only
+//! before a release.
 
 use std::sync::{Arc, Mutex};
 
@@ -310,7 +310,8 @@ async fn lose_running_event(site: &Site, form: Form) {
     assert_eq!(site.calls.all(), [LOST, 0]);
 }
 
-/// The first transaction commits on the old primary and the next begins on the new one, unnoticed by the session.
+/// Redirects handler transactions to the new primary while the dispatcher stays connected to the old one, and checks
+/// the order of events.
 async fn move_only_the_pool<S: EventStore>(site: &Site, store: S, form: Form) {
     let bus = site.start(store, form).await;
     let new = site.promote_standby();
@@ -326,7 +327,7 @@ async fn move_only_the_pool<S: EventStore>(site: &Site, store: S, form: Form) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_claim_lost_in_a_failover_does_not_complete_a_new_event() {
+async fn completing_an_event_lost_in_a_failover_does_not_complete_a_new_event() {
     lose_running_event(&Site::new(false).await, Form::Plain).await;
 }
 
@@ -364,7 +365,7 @@ mod matrix {
     }
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-    async fn every_way_to_complete_in_a_transaction_keeps_the_order() {
+    async fn transactional_handlers_keep_key_order_across_a_failover() {
         for (form, history, change) in [
             (Form::Transactional, false, ""),
             (Form::TransactionalBatch, false, ""),
@@ -389,7 +390,7 @@ mod matrix {
 
     #[cfg(feature = "sqlx-0_8")]
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-    async fn the_transactions_of_another_client_keep_the_order() {
+    async fn handlers_on_an_sqlx_0_8_pool_keep_key_order_across_a_failover() {
         for change in ["", "DROP FUNCTION relaybus_complete"] {
             let site = Site::new(false).await;
             site.primary.run(change).await;
@@ -422,7 +423,7 @@ mod matrix {
     }
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-    async fn a_restart_keeps_the_session_and_repeats_no_call() {
+    async fn a_database_restart_repeats_no_handler_call() {
         let site = Site::new(false).await;
         let bus = site.start(site.store(), Form::Plain).await;
         let owner = "SELECT owner FROM relaybus_sessions";

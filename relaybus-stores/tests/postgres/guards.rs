@@ -21,7 +21,7 @@ use crate::proxy::Proxy;
 
 const WRITE: &str = "INSERT INTO effects DEFAULT VALUES";
 
-/// The steps of a handler.
+/// An event that lists the SQL statements for its handler to run.
 #[derive(Event, serde::Serialize, serde::Deserialize)]
 #[event("guards.scripted.v1", key = key)]
 struct Scripted {
@@ -104,7 +104,7 @@ async fn handle(store: PostgresStore, shares: bool, scripts: &[&[&str]]) -> (i64
 }
 
 #[tokio::test]
-async fn the_hook_of_a_supplied_pool_resets_the_session_between_events() {
+async fn the_after_release_hook_of_a_supplied_pool_runs_between_events() {
     let schema = Schema::new();
     let pool = PgPoolOptions::new().after_release(|connection, _| {
         Box::pin(async move { connection.execute("RESET ALL").await.map(|_| true) })
@@ -119,7 +119,7 @@ async fn the_hook_of_a_supplied_pool_resets_the_session_between_events() {
 }
 
 #[tokio::test]
-async fn a_handlers_write_after_it_ended_its_transaction_fails_and_says_why() {
+async fn a_handler_cannot_write_after_ending_its_transaction() {
     for end in [CANCELLED, "ROLLBACK", "COMMIT"] {
         let (schema, warnings) = (Schema::new(), Warnings::collect());
         let store = open(PostgresStore::with_options(options(&schema)), &schema).await;
@@ -153,7 +153,7 @@ async fn a_publish_after_a_manual_rollback_fails_and_says_why() {
 }
 
 #[tokio::test]
-async fn a_savepoint_in_a_shared_transaction_costs_no_attempt_and_is_logged() {
+async fn a_savepoint_costs_no_attempt_when_events_share_a_transaction() {
     for place in 0..3 {
         let (schema, warnings) = (Schema::new(), Warnings::collect());
         let store = open(PostgresStore::with_options(options(&schema)), &schema).await;
@@ -171,7 +171,7 @@ async fn a_savepoint_in_a_shared_transaction_costs_no_attempt_and_is_logged() {
 }
 
 #[tokio::test]
-async fn a_failure_after_a_commit_on_a_supplied_pool_is_logged() {
+async fn a_warning_is_logged_if_a_handler_commits_manually_and_then_fails() {
     let (schema, warnings) = (Schema::new(), Warnings::collect());
     let pool = PgPoolOptions::new().connect_lazy_with(options(&schema));
     let store = open(PostgresStore::with_pool(pool), &schema).await;
@@ -183,7 +183,7 @@ async fn a_failure_after_a_commit_on_a_supplied_pool_is_logged() {
 }
 
 #[tokio::test]
-async fn if_protect_writes_fails_events_stop_sharing_transactions_and_lose_no_attempt() {
+async fn a_failure_to_set_up_a_shared_transaction_costs_no_attempt() {
     let (schema, warnings) = (Schema::new(), Warnings::collect());
     let proxy = Proxy::start(options(&schema)).await;
     let store = open(PostgresStore::with_options(proxy.options()), &schema).await;
@@ -194,7 +194,7 @@ async fn if_protect_writes_fails_events_stop_sharing_transactions_and_lose_no_at
 }
 
 #[tokio::test]
-async fn a_session_that_is_read_only_by_default_stays_so() {
+async fn a_connection_configured_as_read_only_stays_read_only() {
     let schema = Schema::new();
     open(PostgresStore::with_options(options(&schema)), &schema).await;
     let read_only = options(&schema).options([("default_transaction_read_only", "on")]);

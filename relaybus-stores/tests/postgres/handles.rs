@@ -23,7 +23,7 @@ async fn drained(store: &PostgresStore) -> Vec<String> {
 }
 
 #[tokio::test]
-async fn events_commit_with_every_handle_of_sqlx() {
+async fn events_can_be_published_through_every_kind_of_sqlx_transaction() {
     let schema = Schema::new();
     let store = store(&schema).await;
     let mut connection = connect().await;

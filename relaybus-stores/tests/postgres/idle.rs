@@ -138,7 +138,8 @@ mod fleet {
         // Twenty workers must fit into the default `max_connections` of 100.
         let mut fleet: Fleet = Fleet::start(workers, 30, size(100, workers * 5)).await;
         let connections: i64 = fleet.until(CONNECTIONS, |open| open <= workers * 4).await;
-        // The planner repeats subqueries only once it knows how small the tables are.
+        // Run `ANALYZE` to measure the costlier plans: the planner repeats subqueries when it knows that tables are
+        // small.
         let reset: &str = "ANALYZE; SELECT pg_stat_statements_reset()";
         sqlx::raw_sql(reset)
             .execute(&mut fleet.watch)

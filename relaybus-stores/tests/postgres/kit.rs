@@ -66,8 +66,7 @@ pub fn builder(schema: &str) -> PostgresStoreBuilder {
         .max_connections(4)
 }
 
-/// Stores for the contract suite, in schemas that are dropped with the factory; peers have
-/// connections of their own.
+/// Creates stores for the contract suite, each with separate connections. Dropping the factory drops their schemas.
 pub struct SchemaFactory {
     schemas: Mutex<Vec<Schema>>,
     /// Returns the builder of a store in the given schema.
@@ -118,8 +117,8 @@ impl StoreFactory for SchemaFactory {
 impl Drop for Schema {
     fn drop(&mut self) {
         let drop = format!("DROP SCHEMA IF EXISTS \"{}\" CASCADE", self.name);
-        // A test may end inside its own runtime: the schema is dropped from another thread, with a
-        // runtime of its own.
+        // This code may run inside the test's runtime, where `block_on` would panic, so drop the schema on another
+        // thread.
         let dropped = std::thread::spawn(move || {
             let runtime = tokio::runtime::Builder::new_current_thread()
                 .enable_all()
@@ -203,8 +202,8 @@ pub fn named(ids: &[&str], key: Option<&str>, now: Timestamp) -> AppendBatch {
     )
 }
 
-/// A session that a test drives. Unlike the contract's worker, it neither renews nor sweeps in an ordinary dispatch
-/// cycle, so tests can count the cost of one cycle.
+/// A session that a test drives step by step. It renews and sweeps only on request, so tests can measure the cost of a
+/// plain dispatch cycle.
 pub struct Worker {
     pub store: PostgresStore,
     pub session: PostgresSession,

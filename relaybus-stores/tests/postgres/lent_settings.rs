@@ -19,7 +19,7 @@ use crate::kit::{self, Schema};
 type Intended = &'static [(&'static str, &'static str)];
 type Settings = BTreeMap<String, String>;
 
-/// The store detects with this marker that application code has ended the transaction.
+/// The setting that lets the store detect when application code has ended the transaction.
 const MARKER: Intended = &[("relaybus.transaction", "open")];
 /// The server must notice a lost client and release its locks before the worker's lease ends.
 const LIVENESS: Intended = &[
@@ -65,7 +65,7 @@ struct Asked {
     key: String,
 }
 
-/// What each call of a handler has observed, and the timeouts that it should have.
+/// For each handler call: the connection's actual settings, and the expected timeouts.
 #[derive(Default)]
 struct Observed(Mutex<Vec<(Settings, Intended)>>);
 
@@ -95,7 +95,7 @@ async fn observe(connection: &mut PgConnection) -> sqlx::Result<Settings> {
     Ok(rows.iter().map(|row| (row.get(0), row.get(1))).collect())
 }
 
-/// The settings in a transaction on a connection that no store knows.
+/// Returns the settings of a transaction on a plain sqlx connection.
 async fn defaults(options: &PgConnectOptions) -> Settings {
     let mut connection = PgConnection::connect_with(options).await.unwrap();
     let mut transaction = connection.begin().await.unwrap();
@@ -125,7 +125,8 @@ fn urls() -> [String; 2] {
     [format!("{url}{separator}{PARAMETERS}"), url]
 }
 
-/// Checks first, reused, chained and shared transactions. `guard` lists the differences that depend on the pool.
+/// Checks the settings in each kind of transaction that the store opens. `guard` lists the extra settings expected with
+/// this pool.
 async fn check_transactions(
     store: PostgresStoreBuilder,
     options: &PgConnectOptions,
@@ -194,7 +195,7 @@ async fn transactions_through_a_pooler_override_only_the_documented_settings() {
 async fn a_connection_returns_to_the_pool_with_only_the_documented_settings_changed() {
     let [url, _] = urls();
     let defaults: Settings = defaults(&url.parse().unwrap()).await;
-    // With one connection, the pool lends the same one as the transaction before.
+    // The pool has one connection, so the test inspects the same connection that the transaction used.
     let supplied = PgPoolOptions::new().max_connections(1).connect_lazy(&url);
     let stores: [(PostgresStoreBuilder, Intended); 2] = [
         (PostgresStore::builder(&url).max_connections(1), LIVENESS),
@@ -226,7 +227,7 @@ async fn the_stores_pool_overrides_only_the_documented_sqlx_options() {
         store.server_time().await.unwrap();
         let mut connect: PgConnectOptions = url.parse().unwrap();
         if !prepared {
-            // A pooler would lose the application's prepared statements too.
+            // Disabling prepared statements also disables sqlx's statement cache for the application's queries.
             connect = connect.statement_cache_capacity(0);
         }
         let pool = PgPoolOptions::new()
@@ -266,7 +267,7 @@ fn the_manual_lists_every_setting_that_the_store_overrides() {
 }
 
 #[tokio::test]
-async fn the_timeout_of_the_bus_replaces_a_stricter_one_of_the_connection() {
+async fn the_bus_timeout_overrides_a_shorter_connection_timeout() {
     let schema = Schema::new();
     let name = match kit::connect().await.server_version_num() {
         Some(170_000..) => "transaction_timeout",

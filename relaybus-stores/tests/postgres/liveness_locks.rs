@@ -56,7 +56,7 @@ async fn lanes_of(schema: &Schema, owner: &str) -> i64 {
 }
 
 #[tokio::test]
-async fn a_dead_process_loses_its_idle_lanes_at_once_and_its_busy_lanes_after_two_seconds() {
+async fn a_dead_workers_idle_lanes_are_taken_over_before_its_busy_lanes() {
     for _ in 0..5 {
         if takes_over_a_dead_process().await {
             return;
@@ -118,12 +118,12 @@ async fn takes_over_a_dead_process() -> bool {
 }
 
 #[tokio::test]
-async fn suspending_several_sessions_of_a_process_locks_their_handlers_in_order() {
+async fn a_sweep_locks_the_handler_rows_of_dead_sessions_in_order() {
     let schema = Schema::new();
     let [dying, living] = [(); 2].map(|()| schema.builder().build().unwrap());
     dying.setup().await.unwrap();
     let handlers = format!("{}.relaybus_handlers", schema.name);
-    // The middle session gets the first handler, so no order of sessions is also the order of handlers.
+    // Register `first` now, so that the handler rows are in a different order from the sessions below.
     let event = fresh(1, 1, |_| None, &["first"], at(0));
     dying.append_alone(&event).await.unwrap();
     let mut sessions = Vec::new();
@@ -163,7 +163,7 @@ async fn suspending_several_sessions_of_a_process_locks_their_handlers_in_order(
 }
 
 #[tokio::test]
-async fn a_session_that_loses_its_connection_is_suspended_and_resumes_with_its_deliveries() {
+async fn a_session_keeps_its_deliveries_across_a_brief_disconnect() {
     for _ in 0..5 {
         if is_halted_and_goes_on().await {
             return;
@@ -246,7 +246,8 @@ async fn is_halted_and_goes_on() -> bool {
     true
 }
 
-/// Starts a proxy that marks the connection with the liveness lock, and returns the options to connect through it.
+/// Starts a proxy that recognizes which connection holds the liveness lock. Also returns the options to connect through
+/// the proxy.
 fn proxied() -> (Proxy, PgConnectOptions) {
     let server = options();
     let address = format!("{}:{}", server.get_host(), server.get_port());

@@ -56,7 +56,7 @@ async fn work(worker: &mut Worker, seen: &mut BTreeMap<String, Vec<String>>) {
 
 /// Whichever request or response is lost, each delivery is claimed once and in order.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_lost_statement_changes_no_outcome() {
+async fn each_delivery_is_claimed_once_despite_a_lost_request_or_response() {
     let schema = Schema::new();
     let (store, proxy) = proxied(&schema).await;
     let mut worker = Worker::new(&store, &["h"], at(0)).await;
@@ -99,10 +99,9 @@ async fn a_lost_statement_changes_no_outcome() {
     store.close().await.unwrap();
 }
 
-/// A session that lost responses about lane ownership eventually gets all its lanes, and its row lists nothing that it
-/// does not hold.
+/// Also checks that the session's row lists only what the session really holds.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn lost_responses_about_lanes_strand_no_lane() {
+async fn a_worker_gets_all_its_lanes_despite_lost_responses() {
     let schema = Schema::new();
     let (store, proxy) = proxied(&schema).await;
     let mut lost = 0;
@@ -360,7 +359,7 @@ async fn answer_to(
 
 /// An abandoned statement of the session is still running, and updates the session's row during the next statement.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_session_outlives_an_earlier_statement_that_commits_late() {
+async fn a_session_survives_the_late_commit_of_an_abandoned_statement() {
     for kind in ["completes", "claims", "sweeps", "settles"] {
         let schema = Schema::new();
         let store = schema.builder().build().unwrap();

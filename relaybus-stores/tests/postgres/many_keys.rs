@@ -220,7 +220,7 @@ async fn keys_keep_commit_order_alongside_transactions_of_many_keys() {
 /// While a transaction waits for one of its keys, it must not hold the others, because the holder of that key may need
 /// them.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_transaction_that_waits_for_one_of_many_keys_blocks_none_of_the_others() {
+async fn a_bulk_publish_does_not_lock_its_other_keys_while_waiting_for_one_key() {
     let (_schema, store) = setup().await;
     let mut first = store.begin(&TransactionOptions::default()).await.unwrap();
     store

@@ -39,7 +39,7 @@ async fn restore(schema: &Schema, rewrite: &str, name: &str) {
         .fetch_one(&mut admin)
         .await
         .unwrap();
-    // Only the pool's connection is certain. The one for notifications reconnects in the background.
+    // Expect only the pool's connection, because the `LISTEN` connection may still be reconnecting.
     assert!(killed >= 1, "the store had no connection to end");
 }
 
@@ -108,7 +108,8 @@ async fn handler_numbers_are_read_again_after_they_were_swapped() {
         .await
         .unwrap();
     tx.commit().await.unwrap();
-    // Each swap also reassigns the deliveries stored before it. These three were swapped twice, once and never.
+    // Each swap also changes the handler of existing deliveries. Event 1 went through two swaps, event 2 one, and event
+    // 3 none.
     let after = who_gets_what(&schema).await;
     let after: Vec<&String> = after
         .iter()

@@ -14,7 +14,7 @@ use crate::admin_kit::{Desk, ERROR, all_dead, commit, hand_over, step};
 use crate::kit::{LEASE, Worker, at, completions, fresh, handler, ids, named};
 
 #[tokio::test]
-async fn concurrent_copies_of_an_admin_step_apply_once() {
+async fn an_admin_change_submitted_twice_concurrently_is_applied_once() {
     let desk = Desk::new().await;
     for id in ["1", "2", "3"] {
         desk.publish(id, None, "old").await;
@@ -35,7 +35,7 @@ async fn concurrent_copies_of_an_admin_step_apply_once() {
 }
 
 #[tokio::test]
-async fn a_claim_that_races_with_a_give_up_cannot_complete_the_delivery() {
+async fn a_worker_cannot_complete_a_delivery_that_an_operator_dead_lettered_during_the_claim() {
     let desk = Desk::new().await;
     desk.publish("e", None, "h").await;
     let give_up = Change::GiveUp(Box::new(desk.only("e").await), ERROR.to_owned());
@@ -54,7 +54,7 @@ async fn a_claim_that_races_with_a_give_up_cannot_complete_the_delivery() {
 }
 
 #[tokio::test]
-async fn when_a_hand_over_races_with_a_new_worker_exactly_one_gets_the_delivery() {
+async fn a_worker_cannot_claim_a_delivery_that_is_being_reassigned_to_another_handler() {
     let desk = Desk::new().await;
     desk.publish("e", Some("k"), "old").await;
     // This trigger blocks the admin step after it has chosen its deliveries, and disables its lock timeout.
@@ -103,12 +103,12 @@ async fn a_reassigned_delivery_is_claimed_even_if_its_key_is_busy_at_every_sweep
 }
 
 #[tokio::test]
-async fn an_admin_step_rechecks_a_row_after_waiting_for_its_lock() {
+async fn an_admin_action_rechecks_a_row_after_waiting_for_the_row_lock() {
     let desk = Desk::new().await;
     let letter = desk.dead("dead").await;
     desk.publish("e", None, "h").await;
     let give_up = Change::GiveUp(Box::new(desk.only("e").await), ERROR.to_owned());
-    // Simulate the change that a settlement, a takeover and a requeue all make to a row.
+    // Change the row as a worker or another admin action would.
     let others = desk
         .run("BEGIN; UPDATE @deliveries SET claims = claims + 1, dead = false")
         .await;
@@ -147,7 +147,7 @@ async fn ending_a_session_waits_for_its_uncommitted_completion() {
 }
 
 #[tokio::test]
-async fn a_running_key_receives_reassigned_deliveries_in_order() {
+async fn deliveries_reassigned_to_a_busy_handler_run_in_order() {
     let desk = Desk::new().await;
     for (id, to) in [("1", "old"), ("2", "h"), ("3", "old")] {
         desk.publish(id, Some("k"), to).await;
@@ -200,7 +200,7 @@ async fn a_duplicate_publish_racing_with_admin_actions_creates_one_delivery() {
 }
 
 #[tokio::test]
-async fn consecutive_admin_steps_share_a_connection() {
+async fn consecutive_admin_writes_reuse_a_connection() {
     let desk = Desk::new().await;
     let mut letters: Vec<Change> = Vec::new();
     for number in 0..10 {
@@ -227,8 +227,9 @@ async fn consecutive_admin_steps_share_a_connection() {
     assert!(backends < 10, "{backends}");
 }
 
+/// Also checks that cancelling the requeue changes nothing.
 #[tokio::test]
-async fn a_purge_skips_rows_locked_by_an_admin_step_and_a_cancelled_step_changes_nothing() {
+async fn a_purge_skips_a_dead_letter_that_is_being_requeued() {
     let desk = Desk::new().await;
     let requeue = Change::Requeue(vec![(desk.dead("e").await, at(1))]);
     // This trigger blocks the admin step between its change and its commit.
@@ -254,7 +255,7 @@ async fn a_purge_skips_rows_locked_by_an_admin_step_and_a_cancelled_step_changes
 }
 
 #[tokio::test]
-async fn blocked_admin_queries_leave_connections_for_workers_and_time_out() {
+async fn blocked_admin_queries_leave_connections_for_workers() {
     let desk = Desk::new().await;
     let lock = desk.run("BEGIN; LOCK @actions").await;
     let questions = futures_util::future::join_all((0..8).map(|_| desk.admin().records(None, 1)));
@@ -310,7 +311,7 @@ async fn paused_keys_with_large_backlogs_do_not_starve_other_keys() {
 }
 
 #[tokio::test]
-async fn locate_finds_deliveries_scheduled_by_the_servers_clock() {
+async fn a_lookup_by_event_id_finds_deliveries_scheduled_by_the_servers_clock() {
     let desk = Desk::new().await;
     for delays in [&[0][..], &[60], &[0, 60], &[60, 0, 90], &[60, 60]] {
         let mut batch = fresh(
@@ -333,7 +334,7 @@ async fn locate_finds_deliveries_scheduled_by_the_servers_clock() {
 }
 
 #[tokio::test]
-async fn locate_finds_deliveries_rescheduled_after_the_clock_jumped_back() {
+async fn a_lookup_by_event_id_finds_deliveries_rescheduled_after_the_clock_jumped_back() {
     let desk = Desk::new().await;
     let all = ["released", "closed", "waits"];
     desk.store
@@ -354,7 +355,7 @@ async fn locate_finds_deliveries_rescheduled_after_the_clock_jumped_back() {
 }
 
 #[tokio::test]
-async fn locate_finds_a_delivery_postponed_by_a_takeover() {
+async fn a_lookup_by_event_id_finds_a_delivery_postponed_by_a_takeover() {
     let desk = Desk::new().await;
     desk.publish("e", None, "h").await;
     for now in [at(0), at(1_000)] {

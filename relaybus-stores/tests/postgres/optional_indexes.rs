@@ -111,7 +111,7 @@ async fn rows_read(desk: &Desk) -> usize {
 }
 
 #[tokio::test]
-async fn no_missing_index_makes_a_worker_read_the_backlog() {
+async fn a_worker_does_not_scan_the_backlog_when_an_optional_index_is_missing() {
     let desk = Desk::new().await;
     create_missing_objects(&desk).await;
     let steps = scheduling(&desk).upgrade_steps().unwrap();
@@ -155,8 +155,9 @@ async fn no_missing_index_makes_a_worker_read_the_backlog() {
     );
 }
 
+/// Tenants take turns again only once the index is valid.
 #[tokio::test]
-async fn an_invalid_scheduling_index_suspends_fairness_but_no_rate_limit() {
+async fn rate_limits_still_apply_while_the_scheduling_index_is_invalid() {
     let (desk, calls) = (Desk::new().await, Arc::<Mutex<Vec<String>>>::default());
     create_missing_objects(&desk).await;
     desk.run(
@@ -195,7 +196,7 @@ async fn an_invalid_scheduling_index_suspends_fairness_but_no_rate_limit() {
     assert_eq!(called(5).await, ["limited", "a", "a", "a", "b"]);
     assert_eq!(warnings.count("ignores priorities and tenants"), 1);
 
-    // The same session goes on, after it has found its only queue empty.
+    // Let the worker run out of due deliveries, then check that it uses the repaired index without a restart.
     until("only the limited tenant waits", async || {
         bus.statistics().await.unwrap().pending == 2
     })
@@ -220,7 +221,7 @@ async fn the_first_warning_about_missing_indexes_names_the_scheduling_index() {
     assert!(warnings.count("missing_indexes=\"relaybus_deliveries_queued\"") > 0);
     assert_eq!(warnings.count("missing_indexes=\"\""), 0);
     store.close().await.unwrap();
-    // The build would keep the schema from being dropped.
+    // Terminate the index build, which would block dropping the schema.
     desk.run(&format!(
         "SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE application_name = '{}'",
         desk.schema.name

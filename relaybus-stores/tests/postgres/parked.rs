@@ -25,7 +25,7 @@ pub async fn rows_read(desk: &mut Desk) -> i64 {
 }
 
 #[tokio::test]
-async fn parked_keys_cost_other_keys_one_index_entry_more_than_retrying_keys() {
+async fn claims_read_at_most_one_more_row_per_parked_key_than_per_retrying_key() {
     let mut costs = Vec::new();
     for blocker in [Blocker::Retry, Blocker::ParkedDeadLetter] {
         let mut desk = Desk::new().await;

@@ -126,8 +126,7 @@ async fn no_hot_path_statement_scans_a_whole_table() {
     };
     let mut session = connect().await;
     run(&mut session, SESSION.to_owned()).await;
-    // A new installation: the server believes that the tables are empty, and its plans must be
-    // right all the same.
+    // In a new installation, the statistics say that the tables are empty. The plans must still use indexes.
     for name in OF_A_SESSION {
         check(name, &plan(&mut session, name, &text(name)).await);
     }

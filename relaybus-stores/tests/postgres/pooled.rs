@@ -62,7 +62,7 @@ relaybus_testing::store_contract! {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn chained_and_shared_transactions_work_through_the_pooler() {
+async fn handler_transactions_work_through_the_pooler() {
     for form in crate::totals::FORMS {
         let schema = Schema::new();
         let store = builder(true, &schema.name).build().unwrap();
@@ -103,7 +103,7 @@ async fn a_publish_for_known_handlers_needs_only_its_own_connection() {
 /// Once application code has ended the transaction, the pooler sends each message of the publish to a different server
 /// connection.
 #[tokio::test]
-async fn a_publish_in_an_already_ended_transaction_runs_no_statement_of_another_client() {
+async fn a_publish_after_a_manual_commit_never_runs_another_clients_prepared_statement() {
     let (schema, pooler) = (Schema::new(), start(""));
     let store = new_process(&schema, &pooler).await;
     let sql =
@@ -131,7 +131,7 @@ async fn a_publish_in_an_already_ended_transaction_runs_no_statement_of_another_
         (theirs.handle(), "RELAYBUS_TRANSACTION_REQUIRED"),
         (ours.handle(), "RELAYBUS_TRANSACTION_ENDED"),
     ] {
-        // Each idle server connection keeps one of these statements.
+        // Leave another client's prepared `INSERT` on every idle server connection. The publish must not execute it.
         for _ in 0..20 {
             let insert = sql("INSERT INTO {calls} DEFAULT VALUES").into_sql_str();
             open[0].prepare(insert).await.unwrap();
@@ -144,7 +144,7 @@ async fn a_publish_in_an_already_ended_transaction_runs_no_statement_of_another_
 }
 
 #[tokio::test]
-async fn a_publish_that_is_dropped_during_its_check_prevents_the_commit() {
+async fn dropping_an_unfinished_publish_prevents_the_commit() {
     let schema = Schema::new();
     let store = builder(true, &schema.name).build().unwrap();
     store.setup().await.unwrap();
@@ -156,7 +156,7 @@ async fn a_publish_that_is_dropped_during_its_check_prevents_the_commit() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_busy_pooler_queues_two_buses_and_twenty_publishers() {
+async fn twenty_publishers_succeed_through_a_pooler_with_two_server_connections() {
     let (schema, pooler) = (Schema::new(), start("default_pool_size = 2"));
     let direct = schema.builder().build().unwrap();
     let (direct, totals) = crate::totals::bus(direct, crate::totals::Form::Single).await;
@@ -296,7 +296,8 @@ async fn losing_prepared_statements_fails_no_publish() {
     let large = |from: u64| fresh(from, 101, |_| None, &["other"], at(0));
     store.append_alone(&large(0)).await.unwrap();
     works(&store, "a").await;
-    // sqlx itself prepares a missing statement again, so the names must lead to another client's statements.
+    // Replace the prepared statements with different SQL. Dropping them would cause no error, because sqlx prepares
+    // them again.
     let replace =
         "DO $$ DECLARE n text; BEGIN FOR n IN SELECT name FROM pg_prepared_statements LOOP
         EXECUTE format('DEALLOCATE %I; PREPARE %1$I AS SELECT 1', n); END LOOP; END $$";

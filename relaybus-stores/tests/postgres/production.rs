@@ -201,7 +201,7 @@ async fn a_worker_reports_a_missing_replica_identity_until_setup_adds_the_primar
 }
 
 #[tokio::test]
-async fn an_upgrade_that_finds_two_deliveries_with_one_id_fails_and_gives_the_repair() {
+async fn the_upgrade_error_for_duplicate_delivery_ids_explains_the_repair() {
     let server = Server::start();
     let options: DispatcherOptions = DispatcherOptions::default().enabled(false);
     let (publisher, _) = started(server.store("postgres"), options).await;
@@ -237,7 +237,7 @@ async fn an_upgrade_that_finds_two_deliveries_with_one_id_fails_and_gives_the_re
 }
 
 #[tokio::test]
-async fn restricted_roles_work_or_are_told_what_they_lack() {
+async fn errors_name_the_access_that_a_database_role_lacks() {
     let server = Server::start();
     server
         .run("CREATE ROLE app LOGIN; CREATE ROLE other LOGIN")
@@ -302,12 +302,12 @@ async fn restricted_roles_work_or_are_told_what_they_lack() {
 }
 
 #[tokio::test]
-async fn connections_that_the_server_closes_while_idle_cost_no_wake_up_and_no_failure() {
+async fn a_worker_is_unaffected_when_the_server_closes_idle_connections() {
     let server = Server::start();
     server
         .run("CREATE ROLE app LOGIN SUPERUSER; ALTER ROLE app SET idle_session_timeout = '2s'")
         .await;
-    // Only a wake-up can start a handler within the test.
+    // Poll so rarely that only a notification can start a handler before the test ends.
     let rarely = DispatcherOptions::default()
         .poll_interval("1h")
         .lease("10h");

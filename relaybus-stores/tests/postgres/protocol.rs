@@ -72,7 +72,7 @@ async fn a_worker_that_resumes_after_its_takeover_leaves_no_lane_without_an_owne
 
 /// A statement that runs after a newer statement of its session changes nothing and claims nothing.
 #[tokio::test]
-async fn a_statement_that_runs_after_a_newer_one_of_its_session_changes_nothing() {
+async fn a_statement_that_arrives_out_of_order_changes_nothing() {
     let schema = Schema::new();
     let store = store(&schema).await;
     store
@@ -272,7 +272,7 @@ async fn lanes_with_hot_keys_are_released_to_another_worker() {
     let mut other = Worker::new(&store, &["h"], at(1)).await;
     let mut seen: Vec<String> = Vec::new();
     for second in 2..9 {
-        // Each cycle completes its deliveries, and claims the next delivery of every key that it may.
+        // Each cycle completes the previous deliveries and claims new ones, which keeps the keys busy.
         let turn = worker.sweep(&done, KEYS, at(second)).await.unwrap();
         done = crate::kit::completions(&turn.runs);
         let turn = other.sweep(&[], 5, at(second)).await.unwrap();

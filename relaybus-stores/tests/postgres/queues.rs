@@ -1,4 +1,4 @@
-//! What a claim from one tenant's queue reads, and the queues of events that SQL publishes.
+//! Tenant queues: how many rows a claim reads, and which queue an event published from SQL joins.
 
 use std::sync::{Arc, Mutex};
 
@@ -13,7 +13,7 @@ use crate::parked::rows_read;
 use crate::tenants::{BACKLOG, claim_small, fill, worker};
 
 #[tokio::test]
-async fn claims_and_searches_do_not_read_the_backlog_of_another_tenant() {
+async fn claiming_for_one_tenant_does_not_read_another_tenants_backlog() {
     let mut desk = Desk::new().await;
     desk.run("ALTER TABLE @deliveries SET (autovacuum_enabled = off)")
         .await;

@@ -74,8 +74,8 @@ async fn write(bus: &RelayBus<PostgresStore>, name: String) -> Result<(), BoxErr
     .await
 }
 
-/// All connections of the pool are opened while the database is read-only by default. The dispatcher's connection is
-/// older, so it continues to claim. The last pool never has an idle connection, like a busy one.
+/// The pool's connections are opened while the database is read-only. The dispatcher connected earlier, so it can still
+/// claim. The third case imitates a busy pool by keeping no idle connections.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn read_only_connections_are_replaced_once_the_database_is_writable() {
     for (is_own, keeps_idle) in [(true, true), (false, true), (false, false)] {
@@ -105,7 +105,7 @@ async fn read_only_connections_are_replaced_once_the_database_is_writable() {
             .build()
             .unwrap();
         bus.start().await.unwrap();
-        // Opens the connections for publishing, and none of the pool.
+        // Open the store's dedicated publishing connections while the database is still writable.
         join_all((0..4).map(async |_| bus.publish_detached(Unheard {}).await.unwrap())).await;
         run(
             &server,
@@ -118,7 +118,7 @@ async fn read_only_connections_are_replaced_once_the_database_is_writable() {
                 .await
                 .unwrap();
         }
-        // sleep: long enough to use up attempts.
+        // sleep: long enough that the deliveries would lose attempts if read-only errors counted.
         tokio::time::sleep(Duration::from_secs(4)).await;
         run(
             &server,

@@ -7,8 +7,8 @@ use sqlx::AssertSqlSafe;
 use crate::admin_kit::{Desk, commit};
 use crate::kit::{Schema, Worker, at, connect, named};
 
-/// The store records no time for a completion soon after the publish. A purge then assumes a later completion time,
-/// with a margin for slow statements and clock skew.
+/// If an event completes soon after it is published, the store records no completion time. A purge then estimates the
+/// time, with a margin for slow statements and clock skew.
 #[tokio::test]
 async fn an_event_without_a_recorded_completion_is_not_purged_early() {
     let schema = Schema::new();

@@ -1,4 +1,4 @@
-//! What purging, erasing and closing a session read beside many retained events and a large backlog.
+//! How much the store reads to purge events, erase payloads or close a session when its tables are large.
 
 use std::ops::Range;
 
@@ -32,7 +32,7 @@ async fn retained(order: &str) -> Desk {
     desk
 }
 
-/// Runs SQL on a connection whose statistics `reading` waits for.
+/// Runs SQL on a connection that `reading` waits for, so that these reads are not counted in the next measurement.
 async fn change(desk: &Desk, text: &str) {
     desk.run(&format!(
         "SET application_name = '{}'; {text}",
@@ -55,7 +55,8 @@ async fn backlog(desk: &Desk, condition: &str) {
     .await;
 }
 
-/// The buffers of events and deliveries, and the rows of deliveries, that `work` reads through a new store.
+/// Runs `work` on a new store. Returns the buffers read from the events and deliveries tables, and the delivery rows
+/// read.
 async fn reading(desk: &mut Desk, work: impl AsyncFnOnce(&Desk)) -> (i64, i64) {
     let before: (i64, i64) = totals(desk).await;
     work(desk).await;
@@ -129,8 +130,9 @@ async fn a_purge_reads_in_proportion_to_what_it_deletes() {
     purge(&desk, 3_000, 500).await;
 }
 
+/// Also checks that payloads are kept while a delivery still needs them.
 #[tokio::test]
-async fn erasing_reads_a_large_backlog_once_and_spares_every_kind_of_delivery() {
+async fn erasing_payloads_reads_a_large_backlog_only_once() {
     let mut desk: Desk = retained("n").await;
     backlog(&desk, "n % 10 > 1").await;
     change(&desk, "UPDATE @deliveries SET updated_at = now(), available_at = now(), dead = id % 10 > 3, parked = id = 5

@@ -245,7 +245,7 @@ async fn an_old_open_transaction_does_not_slow_claims() {
         .unwrap();
     let mut costs = Vec::new();
     for round in 0..4 {
-        // Every cursor has passed the deliveries that were completed half a minute ago.
+        // Rounds are a minute apart, because scans skip dead rows only once they are half a minute old.
         let start = 60 * round;
         costs.push(place.cost(&[], at(start + 10)).await);
         publish(

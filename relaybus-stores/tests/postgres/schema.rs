@@ -213,9 +213,10 @@ async fn the_runtime_role_needs_only_dml_privileges() {
 }
 
 #[tokio::test]
-async fn a_prefix_may_repeat_the_start_of_a_table_name() {
+async fn setup_works_when_a_table_name_starts_with_the_same_letter_as_the_prefix() {
     let schema = Schema::new();
-    // The second setup inspects the table `mmeta` before it adds the history.
+    // With the prefix `m`, the table `meta` becomes `mmeta`. The second setup must find it to add the completion
+    // history.
     for history in [false, true] {
         let builder = schema.builder().table_prefix("m");
         let store = builder.completion_history(history).build().unwrap();
@@ -431,7 +432,7 @@ async fn a_worker_continues_after_alter_table() {
 /// Emptied tables lack the handlers that a worker has cached. Its session ends, and its next session registers them
 /// again.
 #[tokio::test]
-async fn emptied_tables_end_sessions() {
+async fn emptying_the_tables_ends_a_workers_session() {
     let schema = Schema::new();
     let (store, other) = (
         schema.builder().build().unwrap(),

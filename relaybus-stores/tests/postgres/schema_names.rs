@@ -37,7 +37,7 @@ async fn a_renamed_schema_uses_its_own_tables() {
     let (old, new): (Schema, Schema) = (Schema::new(), Schema::new());
     old.builder().build().unwrap().setup().await.unwrap();
     run(format!("ALTER SCHEMA {} RENAME TO {}", old.name, new.name)).await;
-    // With tables under the old name, the renamed schema is like a copy.
+    // Recreate tables under the old schema name, so that the store could use the wrong ones.
     old.builder().build().unwrap().setup().await.unwrap();
 
     let warnings: Warnings = Warnings::collect();

@@ -106,7 +106,7 @@ async fn slow_handlers_leave_connections_to_the_application() {
     bus.stop().await.unwrap();
 }
 
-/// Publishes that wait for a key which a transaction holds.
+/// The publishes wait for an ordering key that an open transaction has locked.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn publishes_that_wait_leave_connections_to_the_application() {
     let (schema, gate) = (Schema::new(), gate());
@@ -150,7 +150,7 @@ async fn publishes_that_wait_leave_connections_to_the_application() {
     bus.stop().await.unwrap();
 }
 
-/// Otherwise the publish would block until its caller's transaction timed out.
+/// Without the rejection, the publish would block until its caller's transaction timed out.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_publish_that_would_wait_for_its_own_transaction_is_rejected() {
     let (schema, gate) = (Schema::new(), gate());

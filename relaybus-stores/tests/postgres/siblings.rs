@@ -54,7 +54,7 @@ async fn two_sessions_each_own_their_share_of_lanes_at_their_first_claim() {
 }
 
 #[tokio::test]
-async fn lanes_left_for_a_session_that_never_opens_are_taken_after_one_sweep() {
+async fn lanes_reserved_for_an_unopened_session_become_available_after_one_sweep() {
     let schema = Schema::new();
     let store = filled(&schema).await;
     let mut only = one_of(2, &store, "only").await;
@@ -63,7 +63,8 @@ async fn lanes_left_for_a_session_that_never_opens_are_taken_after_one_sweep() {
     store.close().await.unwrap();
 }
 
-/// The 256 lanes do not divide by three. A lane that moved to make up for that would have no owner for a while.
+/// Three sessions cannot share 256 lanes equally. They must not rebalance the extra lane, because a moving lane briefly
+/// has no owner.
 #[tokio::test]
 async fn no_lane_moves_after_three_sessions_start() {
     let schema = Schema::new();

@@ -24,14 +24,15 @@ enum Call {
 }
 
 /// The cases mostly sleep, so they share one test.
+/// Also checks that work which is merely slow is not cancelled.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn work_resumes_after_a_connection_hangs_at_any_round_trip_and_slow_work_is_not_cancelled() {
+async fn work_resumes_after_a_connection_hangs_at_any_round_trip() {
     let server = Server::start().await;
     server.set(&[("max_connections", Some("300"))]).await;
     server.cluster.stop("fast").unwrap();
     server.cluster.start().unwrap();
     let mut cases = Vec::new();
-    // A transaction sends `BEGIN`, its statement, `COMMIT`, the end of the empty transaction, and the pool's ping.
+    // A transaction takes five round trips: `BEGIN`, one statement, `COMMIT`, a cleanup statement and the pool's ping.
     for (call, round_trips) in [
         (Call::Detached, 1),
         (Call::Transaction, 5),
@@ -156,7 +157,7 @@ async fn slow_handlers_share_their_questions(options: PgConnectOptions, query: &
     }
     books.check().await;
     assert_eq!(ledger.calls(), 10);
-    // The handlers share the queries that check whether their connections are alive. Otherwise each would need two.
+    // One query checks the connections of several handlers. Separate checks would take two queries per handler.
     assert!((1..10).contains(&questions.load(SeqCst)), "{questions:?}");
     ledger.bus.stop().await.unwrap();
 }

@@ -67,7 +67,7 @@ async fn round(
 }
 
 #[tokio::test]
-async fn a_keyed_delivery_is_found_beside_a_backlog_whichever_cycle_completes_it() {
+async fn an_unkeyed_backlog_does_not_starve_a_new_keyed_delivery() {
     for apart in [false, true] {
         for offset in 0..2 {
             let schema = Schema::new();
@@ -101,7 +101,7 @@ async fn a_keyed_delivery_is_found_beside_a_backlog_whichever_cycle_completes_it
 }
 
 #[tokio::test]
-async fn the_store_requests_more_cycles_until_every_handler_was_scanned() {
+async fn the_store_reports_more_work_until_it_has_scanned_every_handlers_deliveries() {
     let names: Vec<String> = (0..10).map(|number| format!("h{number}")).collect();
     let names: Vec<&str> = names.iter().map(String::as_str).collect();
     let schema = Schema::new();
@@ -155,7 +155,7 @@ async fn the_store_requests_more_cycles_until_every_handler_was_scanned() {
 }
 
 #[tokio::test]
-async fn a_key_continues_after_its_run_ended_in_a_cycle_without_a_claim() {
+async fn a_keys_next_deliveries_are_claimed_when_completing_and_claiming_are_separate_calls() {
     let schema = Schema::new();
     let store = store(&schema).await;
     publish(&store, 0, 40, Some("k"), &["h"], at(0)).await;
@@ -163,7 +163,7 @@ async fn a_key_continues_after_its_run_ended_in_a_cycle_without_a_claim() {
     worker.sweep(&[], 0, at(0)).await.unwrap();
     let mut done = Vec::new();
     for seconds in [0, 10, 20] {
-        // This second's sweep finds the key in flight.
+        // Sweep while the key's deliveries are still claimed, so that the sweep cannot be what finds the next ones.
         while worker
             .sweep(&[], LIMIT, at(seconds))
             .await
@@ -183,7 +183,7 @@ async fn a_key_continues_after_its_run_ended_in_a_cycle_without_a_claim() {
 }
 
 #[tokio::test]
-async fn a_key_continues_beside_a_backlog_after_its_run_ended_in_a_sweep() {
+async fn an_unkeyed_backlog_does_not_starve_a_key_with_many_deliveries() {
     let schema = Schema::new();
     let store = store(&schema).await;
     publish(&store, 10_000, 400, Some("k"), &["h"], at(0)).await;

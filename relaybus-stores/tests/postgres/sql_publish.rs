@@ -25,7 +25,7 @@ struct Rig {
 }
 
 impl Rig {
-    /// A subscribed handler that runs only in `drain`.
+    /// Sets up a bus with one subscribed handler, which runs only when the test calls `drain`.
     async fn new() -> Self {
         let (desk, handled) = (Desk::new().await, Arc::<Mutex<Vec<Envelope>>>::default());
         let keep = Arc::clone(&handled);
@@ -181,8 +181,9 @@ async fn the_error_names_each_invalid_argument() {
     assert_eq!(rig.drain().await.len(), 1);
 }
 
+/// Also checks that `open_transactions` lists the publishing transaction.
 #[tokio::test]
-async fn subscribing_sees_an_open_sql_publish_and_fails_publishes_from_an_older_snapshot() {
+async fn an_sql_publish_fails_if_its_snapshot_predates_a_new_subscription() {
     let rig = Rig::new().await;
     let subscriptions = rig.desk.store.subscription_store().unwrap();
     let mut old = rig

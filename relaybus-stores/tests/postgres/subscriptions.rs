@@ -1,4 +1,4 @@
-//! What durable subscriptions need from PostgreSQL: the place of the version check, and the additions to the tables.
+//! Durable subscriptions on PostgreSQL: when a publisher checks for new ones, and the schema upgrade that adds them.
 
 use relaybus::store::{AppendBatch, EventStore, HandleOf, StoreTransaction, TransactionOptions};
 use relaybus::{Error, Event, Handler, RelayBus};
@@ -59,7 +59,7 @@ async fn a_publisher_checks_for_new_subscriptions_after_waiting_for_its_key() {
 
 /// The role has privileges only on the objects that existed before the upgrade, and cannot run DDL.
 #[tokio::test]
-async fn a_publisher_that_runs_on_older_tables_follows_their_upgrade() {
+async fn a_running_publisher_starts_using_subscriptions_after_a_schema_upgrade() {
     let desk = Desk::new().await;
     let (schema, role) = (&desk.schema.name, format!("api_{}", desk.schema.name));
     desk.run(&format!(

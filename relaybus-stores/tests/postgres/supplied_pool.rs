@@ -15,9 +15,10 @@ use crate::kit::{Schema, options};
 #[event("note.v1")]
 struct Note {}
 
-/// These are the steps of `#[sqlx::test]`, which then drops the database.
+/// `#[sqlx::test]` closes its pool like this before it drops the database.
+/// A handler that is already running still completes its delivery.
 #[tokio::test]
-async fn closing_the_pool_ends_every_connection_but_loses_no_running_call() {
+async fn closing_a_supplied_pool_closes_the_stores_connections_too() {
     for has_running_call in [false, true] {
         let (schema, steps) = (Schema::new(), Arc::new(Barrier::new(2)));
         let pool = PgPool::connect_lazy_with(options().application_name(&schema.name));

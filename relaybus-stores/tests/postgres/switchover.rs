@@ -90,7 +90,7 @@ async fn back_to_back_handler_transactions_notice_read_only_mode_within_half_a_s
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_overview_blames_a_read_only_database_only_if_it_stops_the_workers() {
+async fn the_overview_reports_a_read_only_database_only_when_workers_cannot_write() {
     async fn headlines(options: PgConnectOptions) -> Vec<String> {
         let admin = Admin::over(PostgresStore::with_options(options).build().unwrap());
         let needs = admin.overview().await.unwrap().needs;
@@ -127,7 +127,7 @@ async fn the_overview_blames_a_read_only_database_only_if_it_stops_the_workers()
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn complete_setup_advances_a_lagging_sequence_even_if_no_delivery_remains() {
+async fn setup_advances_a_lagging_sequence_even_if_no_delivery_remains() {
     let server = Server::start().await;
     let (bus, _) = with_backlog(&server).await;
     server

@@ -64,7 +64,7 @@ fn assert_says<T: std::fmt::Debug>(result: Result<T>, words: &str) {
 }
 
 #[tokio::test]
-async fn only_a_store_with_timers_creates_and_requires_their_table() {
+async fn the_timers_table_is_required_only_when_timers_are_enabled() {
     const OBJECTS: &str =
         "SELECT num_nonnulls(to_regclass('@timers'), to_regclass('@timers_due'))::bigint";
     const REVISIONS: &str = "SELECT sum(value)::bigint FROM @meta";
@@ -143,8 +143,9 @@ async fn an_unprivileged_role_uses_timers_unless_row_level_security_hides_them()
         .await;
 }
 
+/// The role can still list the problems that need an operator.
 #[tokio::test]
-async fn a_role_that_cannot_read_events_cannot_read_timers_and_still_sees_the_problems() {
+async fn setup_grants_no_timer_access_to_a_role_that_cannot_read_events() {
     let desk = Desk::new().await;
     let role = &desk.schema.name;
     desk.run(&format!(
@@ -192,7 +193,7 @@ async fn a_locked_key_does_not_delay_the_timers_of_other_keys() {
 }
 
 #[tokio::test]
-async fn blocked_detached_timer_writes_leave_connections_to_the_application() {
+async fn timer_writes_waiting_for_a_lock_do_not_exhaust_the_pool() {
     let desk = desk().await;
     let bus = bus(desk.store.clone());
     let mut holder = begin(bus.store()).await;
@@ -259,7 +260,8 @@ async fn setting_cancelling_and_idle_polling_of_timers_cost_one_statement_each()
     plain.complete_setup().await.unwrap();
     plain.verify().await.unwrap();
     assert_eq!(with, idle(self::bus(plain)).await + 1);
-    // The proxy misspells only once, so this shows that the store without timers never mentioned the table.
+    // The proxy corrupts only the first query that names the timers table. If the query below fails, the store without
+    // timers never used that table.
     let timers: PostgresStore = builder.timers(true).build().unwrap();
     let query = TimerQuery::new(at(0), 1);
     assert_says(timers.list_timers(&query).await, "tables are missing");
@@ -322,10 +324,10 @@ async fn setting_a_timer_with_publish_detached_fails_inside_a_transaction_that_l
     let bus: RelayBus<PostgresStore> = bus(desk.store.clone());
     let done = bus.transaction(async |tx| -> Result {
         bus.cancel_timer(tx, "held").await?;
-        // relaybus-lint: allow(publish_detached): a set beside the open transaction is what is tested
+        // relaybus-lint: allow(publish_detached): the test sets a timer outside the open transaction on purpose
         let nested = bus.publish_detached(Reminder {}).timer("held").await;
         assert_says(nested, "would deadlock");
-        // relaybus-lint: allow(publish_detached): a set beside the open transaction is what is tested
+        // relaybus-lint: allow(publish_detached): the test sets a timer outside the open transaction on purpose
         bus.publish_detached(Reminder {}).timer("other").await?;
         bus.publish(tx, Reminder {}).timer("held").await.map(drop)
     });
@@ -334,8 +336,9 @@ async fn setting_a_timer_with_publish_detached_fails_inside_a_transaction_that_l
     assert!(again.unwrap().replaced_timer());
 }
 
+/// In contrast, a timer write with an invalid payload leaves the transaction usable.
 #[tokio::test]
-async fn a_transaction_survives_a_rejected_put_timer_but_not_a_dropped_put_timer_future() {
+async fn dropping_an_unfinished_timer_write_prevents_the_commit() {
     let desk = desk().await;
     let store: &PostgresStore = &desk.store;
     let write = TimerWrite::new("t", Some("a"), at(0));
@@ -406,7 +409,7 @@ async fn a_timer_uses_the_servers_clock_and_not_the_callers() {
 
 /// A timer's event gets its UUIDv7 when the timer is set, and its `created_at` when the timer fires.
 #[tokio::test]
-async fn an_event_whose_id_is_a_month_older_than_its_row_is_treated_like_any_other() {
+async fn an_event_with_a_month_old_uuid_v7_is_handled_normally() {
     const MONTH: i64 = 30 * 86_400;
     let desk = desk().await;
     let store: &PostgresStore = &desk.store;

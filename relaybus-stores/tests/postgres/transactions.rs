@@ -73,7 +73,7 @@ async fn a_dropped_begin_leaves_no_open_transaction() {
 /// PostgreSQL answers the commit of a failed transaction with success. The store says
 /// that it rolled back.
 #[tokio::test]
-async fn a_commit_after_an_unseen_error_is_a_rollback() {
+async fn committing_after_an_ignored_sql_error_reports_a_rollback() {
     let schema = Schema::new();
     let store = one_connection(&schema, "failed").await;
     let mut tx = store.begin(&TransactionOptions::default()).await.unwrap();
@@ -186,7 +186,7 @@ async fn applications_can_recognize_serialization_failures_in_sqlx_errors() {
 }
 
 #[tokio::test]
-async fn the_timeout_ends_a_transaction_and_does_not_leak_into_the_session() {
+async fn a_transaction_timeout_applies_only_to_that_transaction() {
     let schema = Schema::new();
     let store = one_connection(&schema, "budget").await;
     let mut options = TransactionOptions::default();

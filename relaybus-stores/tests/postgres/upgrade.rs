@@ -1,4 +1,4 @@
-//! Upgrades of tables that are in use: one test for each interleaving of `postgres/upgrade.rs`.
+//! Schema upgrades that run concurrently with publishers, workers, dumps and other upgrades.
 
 use std::time::Duration;
 
@@ -101,7 +101,8 @@ async fn a_long_reader_delays_the_upgrade_but_not_publishers() {
     let reader = desk.run(LONG_READER).await;
     let setup = start_setup(&desk);
     for round in 0..3 {
-        // The publisher queues behind a waiting `ALTER TABLE`, which must give way while the reader stays.
+        // The reader blocks `ALTER TABLE`, which blocks the publisher. The upgrade must back off so that the publisher
+        // can continue.
         desk.until(1, "wait_event = 'relation' AND query LIKE '%ALTER TABLE%'")
             .await;
         desk.run(&publish_delayed(10_000 + round, 1)).await;
@@ -120,8 +121,9 @@ async fn a_long_reader_delays_the_upgrade_but_not_publishers() {
     assert_eq!(number(&desk, transactions).await, 3, "batches of 2,000");
 }
 
+/// Also checks that an interrupted index build is repeated.
 #[tokio::test]
-async fn other_stores_start_during_an_index_build_and_an_interrupted_build_is_repeated() {
+async fn an_index_build_does_not_block_the_startup_of_other_stores() {
     let _alone = ONE_AT_A_TIME.lock().await;
     let desk = Desk::new().await;
     desk.run(&format!("{DROP_INDEXES}; {NO_REVISION}")).await;
@@ -153,8 +155,9 @@ async fn other_stores_start_during_an_index_build_and_an_interrupted_build_is_re
     assert_eq!(indexes(&desk).await, (12, 0));
 }
 
+/// The log names the dump as the reason why the index build waits.
 #[tokio::test]
-async fn startup_during_a_dump_returns_and_logs_what_blocks_the_index_build() {
+async fn a_database_dump_does_not_block_startup() {
     let _alone = ONE_AT_A_TIME.lock().await;
     let (desk, warnings) = (Desk::new().await, Warnings::collect());
     desk.run(REVISION_4).await;
@@ -174,7 +177,7 @@ async fn startup_during_a_dump_returns_and_logs_what_blocks_the_index_build() {
     })
     .await;
     bus.stop().await.unwrap();
-    // An older server does not notice that the client has gone.
+    // Before PostgreSQL 14, an index build continues after its client disconnects, so terminate it.
     desk.run(&format!(
         "SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE application_name = '{}'
            AND current_setting('server_version_num')::int < 140000",
@@ -183,7 +186,7 @@ async fn startup_during_a_dump_returns_and_logs_what_blocks_the_index_build() {
     .await;
     desk.until(0, "true").await;
 
-    // The replacement finds an invalid index, and requests no lock that writers would queue behind.
+    // A new store finds the invalid index. Its setup must not request a lock that would block writers.
     let replacement = open(&desk.schema);
     timeout(HUNG, replacement.setup()).await.unwrap().unwrap();
     desk.until(
@@ -200,7 +203,7 @@ async fn startup_during_a_dump_returns_and_logs_what_blocks_the_index_build() {
 }
 
 #[tokio::test]
-async fn a_start_waits_neither_for_optional_columns_nor_for_the_index_of_scheduling() {
+async fn startup_does_not_wait_for_optional_columns_or_the_scheduling_index() {
     let _alone = ONE_AT_A_TIME.lock().await;
     let desk = Desk::new().await;
     desk.run(&format!("{REVISION_4}; {NO_REVISION}; DROP TABLE @subscriptions; DROP SEQUENCE IF EXISTS @subscriptions_version")).await;
@@ -267,8 +270,9 @@ async fn an_index_that_a_migration_tool_is_committing_is_kept() {
     assert_eq!(number(&desk, oid).await, built);
 }
 
+/// Also checks that the index is reported and rebuilt.
 #[tokio::test]
-async fn a_missing_index_is_reported_prevents_finalizing_the_upgrade_and_is_rebuilt() {
+async fn a_missing_index_prevents_finalizing_an_upgrade() {
     let _alone = ONE_AT_A_TIME.lock().await;
     let desk = Desk::new().await;
     let builder = desk.schema.builder().completion_history(true);
@@ -303,7 +307,7 @@ async fn a_missing_index_is_reported_prevents_finalizing_the_upgrade_and_is_rebu
 }
 
 #[tokio::test]
-async fn a_worker_settles_deliveries_that_the_backfill_has_moved() {
+async fn a_worker_can_complete_a_claimed_delivery_after_an_upgrade_rewrites_the_row() {
     let _alone = ONE_AT_A_TIME.lock().await;
     let desk = Desk::new().await;
     let delayed = ["done", "retried"].map(|id| event(id, None, &["h"], at(0)));
@@ -326,7 +330,7 @@ async fn a_worker_settles_deliveries_that_the_backfill_has_moved() {
 }
 
 #[tokio::test]
-async fn the_sql_of_upgrade_steps_replaces_setup_and_is_idempotent() {
+async fn the_exported_migration_sql_upgrades_the_tables_idempotently() {
     let _alone = ONE_AT_A_TIME.lock().await;
     let desk = Desk::new().await;
     downgrade_to_revision_1(&desk).await;
@@ -361,7 +365,7 @@ async fn the_schema_script_also_replaces_an_invalid_index() {
 
 /// Teams that run their own migrations upgrade the program without touching the tables.
 #[tokio::test]
-async fn tables_of_the_previous_release_need_no_privilege_beyond_reading_meta() {
+async fn a_worker_runs_on_the_previous_schema_without_write_access_to_the_meta_table() {
     let desk = Desk::new().await;
     let (schema, role) = (&desk.schema.name, format!("run_{}", desk.schema.name));
     desk.run(&format!(
@@ -411,7 +415,7 @@ async fn only_sessions_of_older_releases_prevent_finalizing_an_upgrade() {
 }
 
 #[tokio::test]
-async fn revision_5_adds_two_indexes_and_only_a_finalization_drops_the_replaced_one() {
+async fn an_obsolete_index_is_dropped_only_when_the_upgrade_is_finalized() {
     let _alone = ONE_AT_A_TIME.lock().await;
     let desk: Desk = Desk::new().await;
     desk.run(REVISION_4).await;

@@ -155,8 +155,7 @@ async fn a_fast_path_publish_gets_its_sequence_number_after_acquiring_its_keys_l
 }
 
 #[tokio::test]
-async fn a_fast_path_publish_stores_nothing_with_outdated_subscriptions_or_in_another_transaction()
-{
+async fn a_fast_path_publish_fails_if_the_subscriptions_changed_or_the_transaction_ended() {
     let desk = Desk::new().await;
     let (mut tx, mut outdated) = (begin(&desk.store).await, one(1, "k"));
     outdated.subscriptions_version = Some(-1);
@@ -207,7 +206,7 @@ async fn completions_use_the_primary_key_while_it_exists() {
 }
 
 #[tokio::test]
-async fn deliveries_with_different_tokens_are_completed_together() {
+async fn deliveries_with_different_fencing_tokens_are_completed_together() {
     let desk = Desk::new().await;
     let (_worker, mut all) = claimed(&desk.store, 2).await;
     desk.run(&format!(
@@ -220,9 +219,9 @@ async fn deliveries_with_different_tokens_are_completed_together() {
     assert_eq!(ask(&desk, "SELECT count(*) FROM @deliveries").await, "0");
 }
 
-/// The last two changes stand for a new delivery that got the same id after a failover.
+/// Changing `handler` or `available_at` simulates a new delivery that reuses the id after a failover.
 #[tokio::test]
-async fn a_completion_by_id_fails_whole_if_one_delivery_is_not_the_claimed_one() {
+async fn a_batch_completion_fails_entirely_if_one_claim_is_outdated() {
     let desk = Desk::new().await;
     let (_worker, all) = claimed(&desk.store, 8).await;
     let changes = [
@@ -253,9 +252,9 @@ async fn a_completion_by_id_fails_whole_if_one_delivery_is_not_the_claimed_one()
     assert_eq!(ask(&desk, "SELECT count(*) FROM @deliveries").await, "8");
 }
 
+/// Workers start to use the functions once they have the `EXECUTE` privilege.
 #[tokio::test]
-async fn only_the_table_owner_creates_the_completion_functions_and_workers_use_them_once_permitted()
-{
+async fn only_the_table_owner_creates_the_sql_completion_functions() {
     let (desk, warnings) = (Desk::new().await, Warnings::collect());
     let (schema, role) = (&desk.schema.name, format!("run_{}", desk.schema.name));
     desk.run(&format!(
@@ -270,7 +269,7 @@ async fn only_the_table_owner_creates_the_completion_functions_and_workers_use_t
     let exists = "to_regproc('@complete_by_id') IS NOT NULL";
     assert_eq!(ask(&desk, exists).await, "false");
     assert_eq!(warnings.count("functions"), 0);
-    // The owner could not replace a function that a superuser has created.
+    // Even a superuser must not create the function, because the table's owner could not replace it later.
     let owner = |name: &str| format!("ALTER TABLE @deliveries OWNER TO {name}");
     desk.run(&owner("pg_monitor")).await;
     desk.store.setup().await.unwrap();

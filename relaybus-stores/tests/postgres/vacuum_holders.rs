@@ -109,8 +109,9 @@ async fn run(url: &str, sql: &str) -> PgConnection {
     connection
 }
 
+/// The report appears only once dead rows have accumulated.
 #[tokio::test]
-async fn a_transaction_that_blocks_vacuum_is_reported_once_it_is_old_and_dead_rows_accumulate() {
+async fn an_old_transaction_that_blocks_vacuum_is_reported() {
     let server: Server = Server::start().await;
     // The oldest snapshot is in another database, where it does no harm.
     let _elsewhere: PgConnection = run(
@@ -155,7 +156,7 @@ async fn a_transaction_that_blocks_vacuum_is_reported_once_it_is_old_and_dead_ro
 }
 
 #[tokio::test]
-async fn the_holder_of_a_lock_is_named_if_it_concerns_the_bus() {
+async fn the_overview_names_the_process_that_locks_an_outbox_table() {
     let server: Server = Server::start().await;
     server
         .run("CREATE TABLE invoices (id int); INSERT INTO invoices VALUES (1)")

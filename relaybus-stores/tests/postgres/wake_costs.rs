@@ -45,7 +45,7 @@ mod fleet {
             PostgresStore::builder(url).schema(schema).build().unwrap()
         }
 
-        /// The statements of the role `counted`, those of them that control transactions, and their buffers.
+        /// Returns three totals for the role `counted`: statements, transaction control statements, and buffers read.
         async fn counts(&mut self) -> [f64; 3] {
             let text = "SELECT ARRAY[sum(calls), sum(calls * (query ~ '^(BEGIN|COMMIT|SET )')::int), sum(shared_blks_hit + shared_blks_read)]::float8[] \
                 FROM pg_stat_statements WHERE userid = 'counted'::regrole";
@@ -160,7 +160,7 @@ mod fleet {
     }
 
     #[tokio::test]
-    async fn the_notifications_of_a_transaction_cover_all_its_events() {
+    async fn each_publish_for_a_different_handler_in_a_transaction_sends_a_notification() {
         let schema = Schema::new();
         let store = schema.builder().build().unwrap();
         store.setup().await.unwrap();
@@ -171,7 +171,7 @@ mod fleet {
         let process = sqlx::query_scalar("SELECT pg_backend_pid()").fetch_one(&mut connection);
         let process: i32 = process.await.unwrap();
         let mut transaction = connection.begin().await.unwrap();
-        // One statement of each kind, each with its own handler.
+        // Publish batches of different sizes, with and without keys. Each batch is for a different handler.
         for (number, (events, is_keyed)) in [
             (1, false),
             (1, false),
@@ -214,7 +214,7 @@ mod fleet {
     }
 
     #[tokio::test]
-    async fn a_worker_is_nearly_idle_while_another_owns_all_ten_global_concurrency_handlers() {
+    async fn a_standby_worker_for_globally_limited_handlers_sends_few_statements() {
         let mut server = Server::start("fsync = off\n").await;
         let mut buses = Vec::new();
         for role in ["postgres", "counted"] {
@@ -229,7 +229,7 @@ mod fleet {
                 .unwrap();
             bus.start().await.unwrap();
             buses.push(bus);
-            // Each bus has one session without handlers, and the first has ten more.
+            // Expect one session per bus, plus one for each of the ten handlers, which all run on the first bus.
             let sessions = "SELECT count(*) FROM limits.relaybus_sessions";
             let expected = 10 + i64::try_from(buses.len()).unwrap();
             let wait = Wait::at_most(Duration::from_secs(60)).every(Duration::from_millis(50));

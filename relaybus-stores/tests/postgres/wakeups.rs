@@ -55,8 +55,7 @@ async fn an_applications_commit_wakes_other_processes() {
             .append(tx.handle(), &named(&[&format!("e{round}")], None, at(0)))
             .await
             .unwrap();
-        // The store's repeated notification may arrive before the commit. That is harmless, because a wake-up is only a
-        // hint.
+        // Discard any wake-up that arrives before the commit. Early wake-ups are harmless.
         settle(&signal).await;
         tx.commit().await.unwrap();
         woken(&signal).await;
@@ -69,7 +68,7 @@ async fn an_applications_commit_wakes_other_processes() {
 
 /// A transaction that writes without publishing wakes no worker.
 #[tokio::test]
-async fn an_application_transaction_wakes_workers_once_if_it_published() {
+async fn publishing_in_an_application_transaction_wakes_workers_once() {
     let schema = Schema::new();
     let store = schema.builder().build().unwrap();
     store.setup().await.unwrap();
@@ -244,7 +243,7 @@ async fn stopping_a_bus_does_not_affect_buses_on_clones_of_its_store() {
 }
 
 #[tokio::test]
-async fn a_publisher_that_does_not_notify_can_prepare_its_transaction() {
+async fn two_phase_commit_works_when_notifications_are_disabled() {
     let settings: String = format!(
         "{}max_prepared_transactions = 1\n",
         relaybus_servers::postgres::SETTINGS

@@ -97,8 +97,9 @@ async fn needs(admin: &Admin) -> Vec<Need> {
     admin.overview().await.unwrap().needs
 }
 
+/// Another worker handles the events meanwhile. Recovery does not need a new event.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_worker_with_an_old_password_is_reported_yields_its_work_and_recovers_without_events() {
+async fn a_worker_is_reported_unhealthy_until_its_outdated_password_is_replaced() {
     let server = Server::start().await;
     // The pool keeps no connection, like one that has been idle for a while.
     let pool = PgPoolOptions::new().after_release(|_, _| Box::pin(async { Ok(false) }));
@@ -169,7 +170,7 @@ async fn the_overview_names_a_worker_that_renews_its_lease_but_cannot_write_its_
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_busy_pool_leaves_the_worker_ready() {
+async fn a_worker_passes_the_readiness_check_while_the_pool_is_busy() {
     let server = Server::start().await;
     let pool = PgPoolOptions::new()
         .max_connections(1)

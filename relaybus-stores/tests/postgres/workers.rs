@@ -41,7 +41,7 @@ mod fleet {
     }
 
     #[tokio::test]
-    async fn a_busy_worker_releases_lanes_for_an_older_release_only_if_that_worker_is_idle() {
+    async fn an_older_version_worker_gets_a_busy_workers_lanes_only_when_idle() {
         let schema: Schema = Schema::new();
         let store = Arc::new(schema.builder().build().unwrap());
         store.setup().await.unwrap();

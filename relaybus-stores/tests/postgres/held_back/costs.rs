@@ -70,8 +70,7 @@ async fn stays_flat(load: Load, pin: &str) {
     println!("{all}");
     assert!(late.event <= (3.0 * free.event).min(AWA), "{all}");
     assert!(started <= 3.0 * free.event, "{all}");
-    // Counting a handler's deliveries scans all dead rows after the blocked key's deliveries, at about 50 rows per
-    // page.
+    // Allow for the periodic backlog count: with a blocked key, it scans the dead rows, at about 50 rows per page.
     let counted: f64 = match load {
         Load::Keys(_) => pinned_events() as f64 / 50.0 / f64::from(PERIOD),
         Load::Unkeyed | Load::Scheduled => 0.0,

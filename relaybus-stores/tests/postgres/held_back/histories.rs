@@ -1,4 +1,5 @@
-//! Random histories of several workers whose scans start at low-water marks, checked against queries that use no marks.
+//! Runs random operations on several workers that skip dead rows, and compares their claims with queries that skip
+//! nothing.
 //!
 //! Every claim must return its key's first delivery. Two poll intervals after any change, nothing claimable may be
 //! left.
@@ -33,7 +34,7 @@ const DUE: &str = "SELECT count(*), count(*) FILTER (WHERE
     WHERE h.name = 'h' AND NOT d.dead AND d.available_at <= to_timestamp($1::bigint / 1000000)";
 
 #[tokio::test]
-async fn low_water_marks_change_neither_what_is_delivered_nor_its_order() {
+async fn skipping_dead_rows_does_not_affect_delivery_or_ordering() {
     for seed in 0..size("RELAYBUS_PINNED_SEEDS", 1) {
         let mut history: History = History::start(seed).await;
         let _old: PgConnection = history.database.run(READER).await;
@@ -101,9 +102,10 @@ struct History {
     rng: fastrand::Rng,
     second: i64,
     published: u32,
-    /// Events that only another handler has received, dead letters, and retries that wait for a long time.
+    /// Events that have so far been published only for the handler `other`.
     foreign: Vec<Draft>,
     dead: Vec<EventId>,
+    /// Events whose retry is far in the future.
     waiting: Vec<EventId>,
 }
 
@@ -172,7 +174,7 @@ impl History {
                 self.foreign.push(draft.clone());
                 self.publish(draft.to(&["other"])).await;
             }
-            // A duplicate publish adds the handler. While that delivery is delayed, no scan finds it.
+            // Republish an earlier event to give this handler a delivery too. Case 8 delays the delivery.
             7 | 8 if self.open.is_none() => {
                 if let Some(earlier) = self.foreign.pop() {
                     self.publish(earlier.due(at(self.second + 9 * i64::from(kind - 7))))

@@ -20,7 +20,7 @@ const READER: &str = "BEGIN ISOLATION LEVEL REPEATABLE READ; SELECT 1";
 const WRITER: &str = "BEGIN; SELECT txid_current()";
 const SURVEYS: &str = "SELECT coalesce(sum(calls), 0)::bigint FROM pg_stat_statements WHERE query LIKE 'WITH actions AS%'";
 
-/// Creates enough dead rows that workers start to skip them, by beginning their scans at low-water marks.
+/// Creates enough dead rows that workers start each scan at a saved position (a low-water mark) to skip them.
 const DEAD_ROWS: &str = "INSERT INTO relaybus_deliveries (id, available_at, lane, handler, event_id)
     SELECT -n, now(), 0, 0, '' FROM generate_series(1, 2000) n; DELETE FROM relaybus_deliveries WHERE handler = 0";
 

@@ -1,4 +1,4 @@
-//! A session keeps its name, its lanes and its deliveries when its row gets new unique keys.
+//! A session keeps its name, lanes and deliveries when the store renumbers its row.
 
 use relaybus::store::operate::{Change, Session};
 use relaybus::store::{Claimed, EventStore, Settled, TurnRequest};
@@ -12,7 +12,7 @@ const NUMBER: &str = "SELECT no::bigint FROM relaybus_sessions";
 const BLOCKED: &str = "SELECT count(*) FROM pg_stat_activity WHERE wait_event_type = 'Lock'";
 
 #[tokio::test]
-async fn a_rename_whose_response_is_lost_changes_nothing_for_workers_and_operators() {
+async fn a_session_survives_a_lost_response_while_its_row_is_renumbered() {
     let mut database: Database = Database::start(false).await;
     let mut workers: [Worker; 1] = [Worker::open(&database.store, &["h"], at(0)).await];
     let _old: PgConnection = database.run(READER).await;
@@ -23,8 +23,7 @@ async fn a_rename_whose_response_is_lost_changes_nothing_for_workers_and_operato
     let [mut worker] = workers;
     let before: Vec<Session> = database.admin().sessions(at(0), at(0)).await.unwrap();
 
-    // This lock on the handler's row blocks the session's rename, which then commits after the worker has stopped
-    // waiting.
+    // This lock delays the renumbering, so that it commits after the worker has stopped waiting for the response.
     let mut lock: PgConnection = database
         .run("BEGIN; SELECT FROM relaybus_handlers FOR UPDATE")
         .await;

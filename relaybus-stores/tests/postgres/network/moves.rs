@@ -85,7 +85,7 @@ fn a_busy_pool_resumes_through_pgbouncer() {
     });
 }
 
-/// The inbox stores its events in the same way.
+/// Checks that `publish_detached` works again after a NAT gateway forgets all connections.
 async fn detached_publishes_resume(network: Network) {
     let ledger = Ledger::start(network.store(), with_timeouts).await;
     let publish = async |key, number| {
@@ -109,7 +109,7 @@ fn detached_publishes_resume_through_pgbouncer() {
 }
 
 #[test]
-fn a_schedule_and_timers_resume() {
+fn cron_schedules_and_timers_resume_after_a_network_outage() {
     isolated(async |network| {
         let ticks = Recurring::new("ticks", cron!("*/10 * * * * *", "UTC"), |_| {
             entry("tick", 0)
@@ -138,7 +138,7 @@ fn a_schedule_and_timers_resume() {
 }
 
 #[test]
-fn a_commit_without_a_response_counts_once_and_frees_its_key() {
+fn a_handler_does_not_run_again_if_its_commit_response_is_lost() {
     isolated(async |network| {
         let books = &network.books;
         books.run("CREATE FUNCTION gate() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN PERFORM pg_advisory_xact_lock_shared(1); RETURN NULL; END'").await;
@@ -180,7 +180,7 @@ fn a_handler_without_a_timeout_runs_again_if_the_host_is_replaced_during_its_que
 }
 
 #[test]
-fn calls_return_while_the_partition_lasts() {
+fn publishing_fails_instead_of_hanging_during_a_network_partition() {
     isolated(async |network| {
         let ledger = Ledger::start(network.store(), with_timeouts).await;
         let mut own = ledger.pool.begin().await.unwrap();
@@ -218,7 +218,7 @@ async fn failures_on_an_idle_pool(network: &Network, ledger: Ledger) -> usize {
 }
 
 #[test]
-fn silent_idle_connections_fail_no_request() {
+fn no_request_fails_after_idle_connections_stop_responding() {
     isolated(async |network| {
         let ledger = Ledger::start(network.store(), without_timeouts).await;
         assert_eq!(failures_on_an_idle_pool(&network, ledger).await, 0);
@@ -226,7 +226,7 @@ fn silent_idle_connections_fail_no_request() {
 }
 
 #[test]
-fn silent_idle_connections_of_a_supplied_pool_fail_only_one_request() {
+fn only_one_request_fails_after_a_supplied_pools_idle_connections_stop_responding() {
     isolated(async |network| {
         let ledger = Ledger::start(supplied(network.options.clone()), without_timeouts).await;
         assert_eq!(failures_on_an_idle_pool(&network, ledger).await, 1);

@@ -8,8 +8,7 @@ use sqlx::{ConnectOptions, Connection};
 use super::{Network, isolated};
 use crate::ledger::{Entry, Ledger, entry, pause_seconds, without_timeouts};
 
-/// Separates two slow operations in time, so that the store cannot mistake the server's activity for one as progress of
-/// the other.
+/// Delays the next slow operation, so that the store cannot confuse its server activity with that of the previous one.
 async fn stagger() {
     pause_seconds(14).await;
 }
@@ -33,17 +32,17 @@ async fn slow_handlers_run_once(network: Network) {
 }
 
 #[test]
-fn a_long_query_or_pause_runs_once() {
+fn a_slow_handler_is_not_retried() {
     isolated(slow_handlers_run_once);
 }
 
 #[test]
-fn a_long_query_or_pause_runs_once_through_pgbouncer() {
+fn a_slow_handler_behind_pgbouncer_is_not_retried() {
     isolated(async |network| slow_handlers_run_once(network.with_pooler()).await);
 }
 
 #[test]
-fn publishes_wait_for_a_keys_lock_even_if_the_store_cannot_see_their_role() {
+fn a_publish_under_another_database_role_survives_a_long_lock_wait() {
     isolated(async |network| {
         network
             .books
@@ -170,7 +169,8 @@ fn a_transaction_waits_in_pgbouncers_queue() {
         let mut held = join_all(holders.iter_mut().map(Connection::begin)).await;
         held.pop().unwrap().unwrap().commit().await.unwrap();
         let mut connection = ledger.pool.acquire().await.unwrap().detach();
-        // A connection that has just been used is not pinged, so the wait falls on `BEGIN`.
+        // Use the connection now, so that the next publish skips the pool's ping and waits in PgBouncer's queue at
+        // `BEGIN`.
         ledger.publish(entry("key", 1)).await.unwrap();
         crate::ledger::until("the connection is idle", async || {
             ledger.pool.num_idle() > 0

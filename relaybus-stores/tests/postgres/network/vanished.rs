@@ -33,7 +33,7 @@ async fn is_taken_over(network: Network, setup: &str, entries: Vec<Entry>) {
         )
         .await;
     let _second = Ledger::start(network.store(), with_timeouts).await;
-    // The documented 33 s count from the second worker's start. The rest allows for a busy machine.
+    // The documented takeover time is 33 s from the second worker's start. Allow 7 s more for a busy machine.
     let taken_over =
         tokio::time::timeout(Duration::from_secs(40), network.books.until(1, "booked"));
     taken_over.await.unwrap();
@@ -41,14 +41,14 @@ async fn is_taken_over(network: Network, setup: &str, entries: Vec<Entry>) {
     network.books.check().await;
 }
 
-/// Blocks a claim on a lock that the test holds. A `STABLE` function sees the same deliveries as the statement that
-/// calls it.
+/// A trigger that makes a claim wait for a lock held by the test. The function is `STABLE` so that it uses the claim's
+/// snapshot.
 const STOP_CLAIM: &str = "CREATE FUNCTION gate() RETURNS trigger STABLE LANGUAGE plpgsql AS \
     'BEGIN PERFORM pg_advisory_xact_lock_shared(1) FROM relaybus_deliveries LIMIT 1; RETURN NEW; END'; \
     CREATE TRIGGER gate BEFORE UPDATE ON relaybus_sessions FOR EACH ROW EXECUTE FUNCTION gate()";
 
 #[test]
-fn a_claim_through_pgbouncer_is_taken_over() {
+fn a_worker_behind_pgbouncer_that_vanishes_during_a_claim_is_taken_over() {
     let entries = (0..100).map(|key| entry(key, 1)).collect();
     isolated(async |network| is_taken_over(network.with_pooler(), STOP_CLAIM, entries).await);
 }
@@ -63,12 +63,12 @@ fn large_entries() -> Vec<Entry> {
 }
 
 #[test]
-fn a_large_claim_is_taken_over() {
+fn a_worker_that_vanishes_during_a_large_claim_is_taken_over() {
     isolated(async |network| is_taken_over(network, STOP_CLAIM, large_entries()).await);
 }
 
 #[test]
-fn a_large_claim_through_pgbouncer_is_taken_over() {
+fn a_worker_behind_pgbouncer_that_vanishes_during_a_large_claim_is_taken_over() {
     isolated(async |network| {
         is_taken_over(network.with_pooler(), STOP_CLAIM, large_entries()).await
     });
