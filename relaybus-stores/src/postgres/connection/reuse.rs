@@ -1,4 +1,4 @@
-//! Keeps the connection of a committed transaction for a few milliseconds, in case another transaction follows.
+//! Briefly keeps the connection of a committed transaction, in case another transaction follows.
 //!
 //! sqlx tests each connection that returns to its pool, which costs a round trip per transaction. A kept connection
 //! skips that. The store begins an empty transaction after each commit, so a kept connection has one open, without
@@ -19,10 +19,11 @@ use super::checkout::Checkout;
 use super::pooled_transaction::PooledTransaction;
 use crate::postgres::background::{detach, elapsed_since, instant, lock, sleep, timeout};
 
-/// How long the store keeps a connection after a commit, so that the next transaction can reuse it. Reuse avoids the
-/// ping that sqlx sends whenever a connection returns to the pool. An unused connection returns to the pool after one
-/// to two times this duration.
-const MAX_IDLE: Duration = Duration::from_millis(5);
+/// How long the store keeps an unused connection. Handlers start in bursts, one per dispatch cycle, so this spans several
+/// cycles.
+const MAX_IDLE: Duration = Duration::from_millis(25);
+/// How often the store looks for unused connections. It also replaces [`MAX_IDLE`] while the pool is exhausted.
+const CHECK_INTERVAL: Duration = Duration::from_millis(5);
 /// Even a busy connection returns to the pool after this time, so that the pool can check and retire it.
 const MAX_CHECKOUT: Duration = Duration::from_secs(1);
 /// A transaction goes to the pool without a permit if its turn has not come this long after the previous grant. It
@@ -61,6 +62,10 @@ impl ReusableConnections {
         self.idle.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
+    fn pool_has_spare(&self) -> bool {
+        self.pool.num_idle() > 0 || self.pool.size() < self.pool.options().get_max_connections()
+    }
+
     pub(crate) async fn permit(&self) -> Option<OwnedSemaphorePermit> {
         let permit = match Arc::clone(&self.permits).try_acquire_owned() {
             Ok(permit) => permit,
@@ -86,9 +91,7 @@ impl ReusableConnections {
     /// Keeps a connection briefly after its commit, so that the next transaction can skip the pool. The connection
     /// returns to the pool instead if the pool is exhausted or the connection has been checked out for too long.
     pub(crate) fn put(self: &Arc<Self>, mut pooled: Checkout<PooledTransaction>) {
-        let pool = &self.pool;
-        let has_spare = pool.num_idle() > 0 || pool.size() < pool.options().get_max_connections();
-        if !has_spare || elapsed_since(pooled.since) >= MAX_CHECKOUT {
+        if !self.pool_has_spare() || elapsed_since(pooled.since) >= MAX_CHECKOUT {
             return;
         }
         // Release the permit only when the next transaction can find this connection.
@@ -111,10 +114,14 @@ struct Returning(Arc<ReusableConnections>);
 impl Returning {
     async fn run(self) {
         loop {
-            sleep(MAX_IDLE).await;
+            sleep(CHECK_INTERVAL).await;
+            let limit = match self.0.pool_has_spare() && !self.0.pool.is_closed() {
+                true => MAX_IDLE,
+                false => CHECK_INTERVAL,
+            };
             let mut idle = self.0.idle();
             let all = idle.get_or_insert_default();
-            all.retain(|(_, since)| elapsed_since(*since) < MAX_IDLE);
+            all.retain(|(_, since)| elapsed_since(*since) < limit);
             if all.is_empty() {
                 return;
             }

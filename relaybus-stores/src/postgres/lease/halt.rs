@@ -126,6 +126,7 @@ impl Inner {
         let sessions = sessions.collect::<sqlx::Result<Vec<_>>>()?;
         let numbers = Vec::from_iter(sessions.iter().map(|dead| dead.no));
         for dead in &sessions {
+            // Read the owners again, because the previous iteration may have changed them.
             let binds = Binds::default().bind("numbers", numbers.as_slice());
             let owned = connection.rows(&self.sql.lock_owned_lanes, binds).await?;
             let ids: sqlx::Result<Vec<i16>> =
