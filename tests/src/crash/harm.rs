@@ -82,6 +82,7 @@ impl Harm {
                 | What::Ok { .. }
                 | What::Error { .. }
                 | What::Spawned { .. }
+                | What::Isolates
                 | What::Exit => {}
             }
         }
