@@ -123,23 +123,28 @@ async fn a_sweep_locks_the_handler_rows_of_dead_sessions_in_order() {
     let [dying, living] = [(); 2].map(|()| schema.builder().build().unwrap());
     dying.setup().await.unwrap();
     let handlers = format!("{}.relaybus_handlers", schema.name);
-    // Register `first` now, so that the handler rows are in a different order from the sessions below.
-    let event = fresh(1, 1, |_| None, &["first"], at(0));
+    let event = fresh(1, 1, |_| None, &["a", "b", "c"], at(0));
     dying.append_alone(&event).await.unwrap();
+    let mut peer = connect().await;
+    let by_id = sqlx::AssertSqlSafe(format!("SELECT name FROM {handlers} ORDER BY id"));
+    let names: Vec<String> = sqlx::query_scalar(by_id)
+        .fetch_all(&mut peer)
+        .await
+        .unwrap();
+    // The middle session gets the first handler, so the sessions are not in the order of their handlers.
     let mut sessions = Vec::new();
-    for name in ["second", "first", "third"] {
+    for name in [&names[1], &names[0], &names[2]] {
         let mut session = Worker::new(&dying, &[name], at(0)).await;
         session.sweep(&[], 1, at(0)).await.unwrap();
         sessions.push(session);
     }
-    let mut worker = Worker::new(&living, &["first", "second", "third"], at(0)).await;
-    let mut peer = connect().await;
+    let mut worker = Worker::new(&living, &["a", "b", "c"], at(0)).await;
     let mut run = async |text: String| {
         let query = sqlx::raw_sql(sqlx::AssertSqlSafe(text));
         query.fetch_all(&mut peer).await.unwrap().len()
     };
     run(format!(
-        "BEGIN; SELECT 1 FROM {handlers} WHERE name = 'first' FOR UPDATE"
+        "BEGIN; SELECT 1 FROM {handlers} ORDER BY id LIMIT 1 FOR UPDATE"
     ))
     .await;
     drop((sessions, dying));
