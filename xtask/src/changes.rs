@@ -70,7 +70,7 @@ pub(crate) const TELEMETRY: &[Paths] = &[
     Path("relaybus-otel/dashboards"),
     Path("relaybus-otel/src"),
 ];
-pub(crate) const OPERATOR_TOOLS: &[Paths] = &[
+const OPERATOR_TOOLS: &[Paths] = &[
     Path("relaybus-cli/src"),
     Path("relaybus-web/assets"),
     Path("relaybus-web/src"),

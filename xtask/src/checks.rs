@@ -25,7 +25,7 @@ pub(crate) fn add_to(steps: &mut Steps) {
             "warnings",
         ]))
     });
-    steps.step("features", |_| features::commonest());
+    steps.step("features", |_| features::check_dependencies());
 }
 
 /// Builds the documentation of every library, and fails on a warning.

@@ -9,28 +9,17 @@ use crate::Outcome;
 use crate::test_command::finished;
 use crate::workspace::{cargo, metadata, packages};
 
-/// The feature of `relaybus-stores` that is most likely to fail to compile when it is the only one enabled.
-const COMMONEST: &str = "_bson-2";
-
-/// Lints the stores with only the feature [`COMMONEST`], and checks that no build depends on a database client that it
-/// has not enabled.
-pub(crate) fn commonest() -> Outcome {
+/// Checks that no build depends on a database client that it has not enabled.
+pub(crate) fn check_dependencies() -> Outcome {
     let postgres_only: &str = "--package relaybus-stores --no-default-features \
         --features deadpool-postgres-0_15,diesel-2,diesel-async-0_10,sea-orm-2,sqlx-0_8 \
         --features deadpool-postgres-0_14,diesel-async-0_9,sea-orm-1 --edges no-dev";
     require_absent(postgres_only, &["libsqlite3-sys"])?;
     // Without arguments, these are the packages of plain `cargo test`.
-    require_absent("", &["diesel", "sea-orm", "tokio-postgres"])?;
-    lint(true)
+    require_absent("", &["diesel", "sea-orm", "tokio-postgres"])
 }
 
-/// Lints each published crate without features and with each feature alone, except for the builds that [`commonest`]
-/// lints.
-pub(crate) fn others() -> Outcome {
-    lint(false)
-}
-
-fn lint(commonest: bool) -> Outcome {
+pub(crate) fn lint() -> Outcome {
     // Skip building librdkafka for each feature set, because linting links nothing.
     let host: String = finished(Command::new("rustc").args(["--print", "host-tuple"]))?;
     let config: String = format!("target.{host}.rdkafka.rustc-link-lib=[]");
@@ -38,16 +27,7 @@ fn lint(commonest: bool) -> Outcome {
     let published = packages(&metadata)
         .iter()
         .filter(|package| package["publish"].is_null());
-    let is_commonest = |choice: &Choice| {
-        choice.package == "relaybus-stores" && choice.feature.as_deref() == Some(COMMONEST)
-    };
-    let choices: Vec<Choice> = published
-        .flat_map(choices)
-        .filter(|choice| is_commonest(choice) == commonest)
-        .collect();
-    if choices.is_empty() {
-        return Err("no feature was selected: correct `COMMONEST`".into());
-    }
+    let choices: Vec<Choice> = published.flat_map(choices).collect();
     for choice in &choices {
         println!(
             "--- {} with {}",

@@ -15,9 +15,8 @@ use relaybus_servers::{
 use crate::changes::Paths::{self, Group, Path};
 use crate::changes::{
     self, ADMIN, CATALOGS, CLIENTS_CONTRACT, CODECS, CRASH_TESTS, DISPATCHER, EXCHANGE_TESTS,
-    LIBRARIES, MACROS, MONGODB, MONGODB_CONTRACT, MONGODB_TESTS, OPERATOR_TOOLS, POSTGRES,
-    POSTGRES_CONTRACT, POSTGRES_TESTS, PUBLISHING, STORE_API, STORES, TELEMETRY, TEXTS, TRANSPORTS,
-    UNGATED, contains,
+    LIBRARIES, MACROS, MONGODB, MONGODB_CONTRACT, MONGODB_TESTS, POSTGRES, POSTGRES_CONTRACT,
+    POSTGRES_TESTS, PUBLISHING, STORE_API, STORES, TELEMETRY, TEXTS, TRANSPORTS, UNGATED, contains,
 };
 use crate::steps::Steps;
 use crate::suites::{Servers, Suite, gated};
@@ -44,7 +43,7 @@ const PARTS: &[Part] = &[
             Path("clippy.toml"),
             Path("xtask/src/features.rs"),
         ],
-        run: |_| features::others(),
+        run: |_| features::lint(),
     },
     Part {
         name: "docs",
@@ -262,15 +261,13 @@ const PARTS: &[Part] = &[
     },
     Part {
         name: "drills",
-        checks: "The slower incident drills, Prometheus queries, the handler simulation, and deployments on MongoDB",
+        checks: "The larger examples, the dashboard in a browser, slower incident drills, deployments, and optional features on MongoDB",
         paths: &[
-            Group(ADMIN),
-            Group(DISPATCHER),
-            Group(STORES),
-            Group(OPERATOR_TOOLS),
-            Group(TELEMETRY),
+            Group(LIBRARIES),
             Path("docs/changing.md"),
             Path("docs/telemetry.md"),
+            Path("examples/mail-outbox"),
+            Path("examples/outbox-lab"),
             Path("examples/quickstart"),
             Path("relaybus-cli/tests"),
             Path("relaybus-otel/tests"),
@@ -495,7 +492,8 @@ fn is_unlisted(file: &str) -> bool {
     !contains(UNGATED, file) && !PARTS.iter().any(|part| contains(part.paths, file))
 }
 
-/// Runs the PostgreSQL tests on the newest server version, with the store configurations [`swapped`].
+/// Runs the PostgreSQL tests on the newest server version, with the store's optional features enabled in the other
+/// half of the conformance tests.
 fn on_newest_postgres(tally: &mut Tally) -> Outcome {
     let server: Started = start_postgres(NEWEST_POSTGRES)?;
     let suite =

@@ -23,18 +23,18 @@ use crate::{Outcome, child, cpu, workspace};
 const WORKERS: usize = 3;
 /// The slowest suites. They start first, so that the run does not end with one long suite running alone.
 const SLOWEST: [&str; 9] = [
-    "features",
     "mongodb",
     "postgres",
+    "features",
     "kafka",
     "exchange",
     "postgres_failures",
     "rabbitmq",
-    "quickstart",
+    "crash",
     "operate",
 ];
 /// Test targets of default members that have more tests when every feature is enabled.
-const EXTENDED_BY_FEATURES: [&str; 4] = ["quickstart", "api", "data", "http"];
+const EXTENDED_BY_FEATURES: [&str; 3] = ["api", "data", "http"];
 /// Plain `cargo test` has already run the unit and doc tests of these packages with all their features.
 const TESTED_ALREADY: [&str; 4] = ["--exclude", "relaybus", "--exclude", "relaybus-testing"];
 /// Libraries without unit tests, for which `--lib` would link an empty test program even with `test = false`. A few others
@@ -54,7 +54,7 @@ const WITHOUT_UNIT_TESTS: [&str; 10] = [
 
 /// Tests that run only in `cargo xtask release`, as (release check, test target, test name filter). An empty filter
 /// selects the whole target.
-const GATED: [(&str, &str, &str); 31] = [
+const GATED: &[(&str, &str, &str)] = &[
     ("pooler", "clients", "_with_prepared_statements"),
     ("pooler", "postgres", "pooled::contract::"),
     (
@@ -76,8 +76,10 @@ const GATED: [(&str, &str, &str); 31] = [
     ("brokers: Kafka", "kafka", "an_unresponsive_broker_"),
     ("brokers: Kafka", "kafka", "security::"),
     ("brokers: Kafka", "kafka", "damaged_logs::"),
-    ("drills", "quickstart", "metrics::prometheus_answers_"),
-    ("drills", "quickstart", "mongodb::workers_on_one_database_"),
+    ("drills", "quickstart", ""),
+    ("drills", "mail", ""),
+    ("drills", "lab", ""),
+    ("drills", "operate", "browser::"),
     (
         "drills",
         "operate",
@@ -88,23 +90,17 @@ const GATED: [(&str, &str, &str); 31] = [
         "operate",
         "the_incident_drill_is_resolved_without_",
     ),
-    ("drills", "operate", "every_cause_is_named_on_mongodb"),
-    ("drills", "operate", "a_hung_attempt_is_named_"),
-    ("drills", "features", "::mongodb"),
+    ("drills", "operate", "causes::"),
+    ("drills", "features", "changes::"),
+    ("fleet", "mongodb", "fleet::"),
+    ("fleet", "postgres_failures", "fleet::"),
     ("sizes", "mongodb", "fail_points::"),
     ("sizes", "mongodb", "admin_query_costs::"),
     ("sizes", "postgres_failures", "held_back::costs::with_"),
     ("clients", "clients", ""),
-    ("drills", "features", "mongodb::the_simulation_"),
+    ("drills", "features", "mongodb::"),
     ("drills", "features", "postgres::the_simulation_"),
     ("behaviour", "regressions", ""),
-];
-/// The quickstart's tests that plain `cargo test` does not run, or not completely.
-const QUICKSTART: [&str; 4] = [
-    "metrics::",
-    "mongodb::",
-    "postgres::",
-    "invalid_arguments_and_files_get_specific_errors",
 ];
 
 /// Returns the suites that run in `cargo xtask release <part>` instead of `cargo xtask test`.
@@ -187,16 +183,7 @@ pub(crate) fn remaining() -> Result<Vec<Suite>, Box<dyn Error>> {
     let targets: Vec<String> = remaining_targets(&metadata);
     let mut suites: Vec<Suite> = targets
         .iter()
-        .map(|name| {
-            Suite::ungated(
-                name,
-                if name == "quickstart" {
-                    &QUICKSTART
-                } else {
-                    &[]
-                },
-            )
-        })
+        .map(|name| Suite::ungated(name, &[]))
         .collect();
     suites.insert(SLOWEST.len(), Suite::new("doc tests", &["--doc"]));
     suites.insert(
@@ -420,13 +407,10 @@ mod tests {
         let metadata = json!({
             "workspace_default_members": ["stores"],
             "packages": [
-                { "id": "stores", "targets": [test("sqlite"), test("quickstart"), on_a_server] },
+                { "id": "stores", "targets": [test("sqlite"), test("http"), on_a_server] },
                 { "id": "cli", "targets": [test("lint"), { "name": "cli", "kind": ["lib"] }] },
             ],
         });
-        assert_eq!(
-            remaining_targets(&metadata),
-            ["postgres", "quickstart", "lint"]
-        );
+        assert_eq!(remaining_targets(&metadata), ["postgres", "http", "lint"]);
     }
 }

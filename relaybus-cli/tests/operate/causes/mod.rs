@@ -299,7 +299,7 @@ fn the_status_command_names_the_cause_of_each_incident_on_postgres() {
 }
 
 #[test]
-fn every_cause_is_named_on_mongodb() {
+fn the_status_command_names_the_cause_of_each_incident_on_mongodb() {
     drill_all(INCIDENTS.iter().map(|incident| (incident, Store::MongoDb)));
 }
 
