@@ -11,8 +11,7 @@
 //!    last claim, clamped to between 1 and 5 ms. A fast store is therefore queried promptly, and a busy store gets
 //!    fewer and larger claims.
 //! 5. A finished unkeyed delivery does not trigger a claim if its handler's last claim returned less than requested. A
-//!    finished keyed delivery always can, because it unblocks the next delivery of its key. If its run was shorter than
-//!    the claim allowed, the next claim waits for the merge window, without the minimum of 1 ms.
+//!    finished keyed delivery always can, because it unblocks the next delivery of its key.
 //! 6. Completions and claims share a dispatch cycle. A cycle that writes completions also claims if the dispatcher was
 //!    woken. While wake-ups are frequent, completions wait for the next wake-up, for at most the completion window.
 //! 7. The poll interval is the fallback for missed wake-ups. It is measured from the last claim.
@@ -66,14 +65,15 @@ pub(crate) struct ClaimTimer {
     batch: usize,
     poll_interval: Duration,
     last_claim: Option<Duration>,
+    /// The last claim filled its batch: more may be due.
+    more: bool,
     woken: bool,
     /// When the last two wake-ups were noticed.
     wakes: [Duration; 2],
     /// For how long after a claim wake-ups are merged.
     merge: Duration,
-    /// Set if more may be due, because the last claim filled its batch or a delivery has finished since. The value is the
-    /// least time from the last claim to the next.
-    refill_after: Option<Duration>,
+    /// A delivery has finished since the last claim, which may have made room for another that is due.
+    refillable: bool,
     /// No claim before this, after the store failed.
     held_until: Duration,
     /// When a claim is due even without a wake-up.
@@ -88,10 +88,11 @@ impl ClaimTimer {
             batch,
             poll_interval,
             last_claim: None,
+            more: false,
             woken: false,
             wakes: [Duration::ZERO; 2],
             merge: MAX_MERGE_WINDOW,
-            refill_after: None,
+            refillable: false,
             held_until: Duration::ZERO,
             wakes_at: None,
             has_work_ahead: false,
@@ -122,7 +123,8 @@ impl ClaimTimer {
 
     /// A claim that was sent at `sent` was answered at `now`.
     pub(crate) fn answered(&mut self, sent: Duration, now: Duration) {
-        self.merge = (now.saturating_sub(sent) * MERGE_TIMES).min(MAX_MERGE_WINDOW);
+        self.merge =
+            (now.saturating_sub(sent) * MERGE_TIMES).clamp(MIN_MERGE_WINDOW, MAX_MERGE_WINDOW);
     }
 
     /// Whether a turn that writes completions claims too.
@@ -132,20 +134,16 @@ impl ClaimTimer {
 
     /// A delivery settled that rule 5 lets trigger a claim.
     pub(crate) fn made_room(&mut self) {
-        self.refill_after = Some(Duration::ZERO);
-    }
-
-    /// Like `made_room`, but for a key that is not known to have a backlog.
-    pub(crate) fn caught_up(&mut self) {
-        self.refill_after.get_or_insert(self.merge);
+        self.refillable = true;
     }
 
     /// A claim was sent at `now`.
     pub(crate) fn claimed(&mut self, now: Duration, left: Left) {
         self.last_claim = Some(now);
         self.wakes_at.take_if(|at| *at <= now);
+        self.more = left == Left::More;
         self.woken = false;
-        self.refill_after = (left == Left::More).then_some(Duration::ZERO);
+        self.refillable = false;
     }
 
     /// Suspends claiming after a store failure, and schedules a claim for `until`.
@@ -179,16 +177,16 @@ impl ClaimTimer {
         }
         let mut at = poll_at.min(self.wakes_at.unwrap_or(poll_at));
         if self.woken {
-            at = at.min(last + self.merge.max(MIN_MERGE_WINDOW));
+            at = at.min(last + self.merge);
         }
-        if let Some(least) = self.refill_after {
+        if self.more || self.refillable {
             let grouped = free * 100 >= self.batch * REFILL_PERCENT;
             let delay = if self.has_work_ahead {
                 BUSY_REFILL_DELAY
             } else {
                 REFILL_DELAY
             };
-            at = at.min(last + if grouped { least } else { least.max(delay) });
+            at = at.min(if grouped { now } else { last + delay });
         }
         if at <= now {
             Next::Claim
@@ -323,18 +321,6 @@ mod tests {
         assert_eq!(schedule.next(ms(120), 10), Next::WaitUntil(ms(1100)));
         schedule.made_room();
         assert_eq!(schedule.next(ms(120), 10), Next::Claim);
-    }
-
-    #[test]
-    fn a_key_without_a_backlog_waits_for_the_merge_window_and_one_with_a_backlog_does_not() {
-        let mut schedule = after_claim(Left::Nothing);
-        schedule.answered(ms(100), ms(101));
-        schedule.caught_up();
-        assert_eq!(schedule.next(ms(102), 10), Next::WaitUntil(ms(103)));
-        assert_eq!(schedule.next(ms(102), 1), Next::WaitUntil(ms(110)));
-        schedule.made_room();
-        schedule.caught_up();
-        assert_eq!(schedule.next(ms(102), 10), Next::Claim);
     }
 
     #[test]

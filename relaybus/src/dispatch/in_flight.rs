@@ -64,8 +64,6 @@ pub(super) struct ActiveRun {
     pub(super) behind: VecDeque<Running>,
     /// Whether the run counts as only a part of a slot: see `dispatch_loop::ahead`.
     pub(super) is_light: bool,
-    /// Whether the run is shorter than its claim allowed, which normally means that its key had no further delivery.
-    pub(super) is_short: bool,
     /// `None` if the run has a slot of its own.
     pub(super) slot: Option<SharedSlot>,
     /// Whether an earlier run of its shared slot is still being handled.
@@ -89,7 +87,6 @@ impl ActiveRun {
             began: None,
             behind,
             is_light: false,
-            is_short: false,
             slot: None,
             is_waiting: false,
             next_in_slot: None,
@@ -198,8 +195,6 @@ pub(super) struct InFlight {
     bytes: usize,
     /// A handler with free slots was restricted in a claim, because the byte limit was reached.
     crowded: bool,
-    /// The longest run that the last claim allowed.
-    pub(super) run_length: usize,
 }
 
 impl InFlight {
@@ -236,7 +231,6 @@ impl InFlight {
             orphans: 0,
             bytes: 0,
             crowded: false,
-            run_length: 0,
         }
     }
 
@@ -453,7 +447,6 @@ impl InFlight {
     pub(super) fn claim_planned(&mut self, offers: &[Offer], plan: &Plan) {
         // A turn that claims nothing changes nothing about who waits for room.
         self.crowded = plan.is_crowded || (self.crowded && plan.slots == 0);
-        self.run_length = plan.run_length;
         for (count, offer) in self.handlers.iter_mut().zip(offers) {
             (count.free, count.asked, count.got) = (offer.slots, offer.runs, 0);
             count.share = offer.share;
@@ -475,10 +468,10 @@ impl InFlight {
         }
     }
 
-    /// Whether the end of this run makes room for deliveries that a claim had to leave.
+    /// Whether the end of this run may make another delivery claimable.
     pub(super) fn makes_room(&self, ended: &ActiveRun) -> bool {
-        let key_has_more = matches!(ended.subject, Subject::Key(..)) && !ended.is_short;
-        key_has_more || self.crowded || !self.handlers[ended.handler].ran_dry
+        let keyed = matches!(ended.subject, Subject::Key(..));
+        keyed || self.crowded || !self.handlers[ended.handler].ran_dry
     }
 
     pub(super) fn running_deliveries(&self) -> usize {

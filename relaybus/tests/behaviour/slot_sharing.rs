@@ -521,18 +521,3 @@ async fn slot_sharing_adds_few_dispatch_cycles() {
         }
     }
 }
-
-#[tokio::test(start_paused = true)]
-async fn steady_events_with_their_own_keys_need_one_dispatch_cycle_each() {
-    let (calls, store) = (Calls::of(ms(0)), store());
-    let bus = bus(&store, [calls.transactional::<Placed>("totals")]);
-    bus.start().await.unwrap();
-    for number in 0..200 {
-        publish(&bus, 1, |_| placed(&number.to_string(), 1)).await;
-        pass(ms(5)).await;
-    }
-    pass(ms(20)).await;
-    assert_eq!(calls.started(), 200);
-    let cycles = store.takes().count();
-    assert!(cycles <= 210, "{cycles}");
-}

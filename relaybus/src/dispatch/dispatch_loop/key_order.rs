@@ -89,7 +89,6 @@ impl DispatchLoop {
         Some(ActiveRun {
             bytes: bytes_of(run),
             is_light: spec.claims_ahead() && is_fresh(run) && self.may_wait(handler),
-            is_short: is_fresh(run) && run.deliveries.len() < self.in_flight.run_length,
             ..ActiveRun::new(spec, handler, subject)
         })
     }
@@ -200,7 +199,6 @@ impl DispatchLoop {
         if matches!(ended.subject, Subject::Key(..)) {
             // The key's next delivery may be in a queue.
             self.planner.unblock(&ended.spec.id);
-            self.timer.caught_up();
         } else {
             self.planner.reopen(&ended.spec.id);
         }

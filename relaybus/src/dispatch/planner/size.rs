@@ -60,7 +60,7 @@ pub(in crate::dispatch) struct Plan {
     pub(in crate::dispatch) is_crowded: bool,
     pub(in crate::dispatch) searches: Vec<QueueSearch>,
     pub(super) limit: usize,
-    pub(in crate::dispatch) run_length: usize,
+    pub(super) run_length: usize,
     pub(super) bytes: usize,
     pub(super) queues: Option<QueueClaim>,
     pub(super) is_partial: bool,
