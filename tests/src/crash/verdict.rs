@@ -394,24 +394,12 @@ impl<'a> Judge<'a> {
     fn dead_letters(&mut self) {
         let mut last: HashMap<(&str, &str), u32> = HashMap::new();
         let mut runs: HashMap<(&str, &str), u32> = HashMap::new();
-        let mut isolations: HashMap<u32, u64> = HashMap::new();
-        for line in &self.evidence.journal {
-            if line.what == What::Isolates {
-                isolations.insert(line.process, line.micros);
-            }
+        for (number, line) in self.evidence.journal.iter().enumerate() {
             if let What::Start(start) = &line.what {
                 let id = (start.handler.as_str(), start.event.as_str());
                 let attempt = last.entry(id).or_default();
                 *attempt = (*attempt).max(start.attempt);
-                // Before a poison message's last attempt, the worker waits up to one lease for other handlers to
-                // finish. If that wait times out, the attempt does not count. Accept 3/4 of a lease, because the
-                // journal may record the wait late.
-                let waited = isolations
-                    .get(&line.process)
-                    .map(|since| Duration::from_micros(line.micros.saturating_sub(*since)));
-                let is_spared = start.attempt == POISON_STARTS
-                    && waited.is_some_and(|waited| waited >= self.evidence.lease * 3 / 4);
-                *runs.entry(id).or_default() += u32::from(!is_spared);
+                *runs.entry(id).or_default() += u32::from(!self.isolation_timed_out(number, start));
             }
         }
         let mut planned: HashSet<(&str, &str)> =
@@ -454,6 +442,26 @@ impl<'a> Judge<'a> {
         for (handler, name) in planned {
             self.fault_of(&format!("not in the dead letters of `{handler}`"), name);
         }
+    }
+
+    /// Whether the start at journal line `number` is a poison message's last attempt that ran beside other handlers,
+    /// because they had not finished within one lease. A crash during such an attempt does not count.
+    fn isolation_timed_out(&self, number: usize, start: &Start) -> bool {
+        if start.handler != "poison" || start.attempt != POISON_STARTS {
+            return false;
+        }
+        let journal = &self.evidence.journal;
+        let started = &journal[number];
+        let isolates =
+            |line: &&Line| line.process == started.process && line.what == What::Isolates;
+        journal[..number]
+            .iter()
+            .rfind(isolates)
+            .is_some_and(|began| {
+                // Accept 3/4 of a lease, because the journal may record the start of the wait late.
+                Duration::from_micros(started.micros.saturating_sub(began.micros))
+                    >= self.evidence.lease * 3 / 4
+            })
     }
 
     fn has_low_limit(&self, handler: &str) -> bool {
@@ -655,7 +663,8 @@ impl<'a> Judge<'a> {
             || self.harm.lost(process);
         // `ledger` is transactional, so a takeover does not count a delivery's first claim as an attempt: the handler
         // may not have started. A failed call also goes uncounted if a fault kept the worker from storing the failure.
-        let spared: bool = handler == "ledger" && last.claims == 0 && (!failed || deed.is_some());
+        let spared = (handler == "ledger" && last.claims == 0 && (!failed || deed.is_some()))
+            || self.isolation_timed_out(last_number, last);
         if (charged == 0 && !free && !spared) || i64::from(charged) > claims {
             self.fault_of(
                 &format!("`{handler}`: {charged} attempts charged for {claims} claims"),

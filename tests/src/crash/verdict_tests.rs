@@ -408,12 +408,15 @@ fn a_poison_message_is_allowed_an_extra_attempt_only_if_it_could_not_run_alone()
         evidence.lease = std::time::Duration::from_secs(2);
         let (last, ..) = evidence.starts("poison").nth(3).unwrap();
         again(&mut evidence, last, 54, 4, 4);
+        harm(&mut evidence, last);
         let mut isolation = evidence.journal[last].clone();
         isolation.what = What::Isolates;
         evidence.journal[last].micros += waited_micros;
         evidence.journal.insert(last, isolation);
         let faults = judge(&evidence).0.concat();
         assert_eq!(faults.contains("more often than its attempts"), is_reported);
+        assert_eq!(faults.contains("0 attempts charged"), is_reported);
+        assert_eq!(faults.is_empty(), !is_reported, "{faults}");
     }
 }
 
