@@ -35,7 +35,9 @@ pub(super) fn remember(options: &Options) {
             Some(value) if name == "store" && may_contain_secret(value) => flags += SECRET_STORE,
             Some(value) => {
                 let separator = if value.starts_with('-') { '=' } else { ' ' };
-                flags += &format!("--{name}{separator}{} ", shell_word(value));
+                // Windows accepts `/` in a path, and its shells do not understand how `shell_word` quotes `\`.
+                let value = value.replace(std::path::MAIN_SEPARATOR, "/");
+                flags += &format!("--{name}{separator}{} ", shell_word(&value));
             }
             None => {}
         }

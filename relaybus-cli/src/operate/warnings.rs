@@ -6,6 +6,8 @@ use relaybus::admin::words::{printable, without_passwords};
 use tracing_subscriber::filter::{LevelFilter, Targets};
 use tracing_subscriber::prelude::*;
 
+use super::suggestions::in_prose;
+
 /// The log target of the connection pooler warning. The CLI hides it, because it recommends an option that the CLI
 /// lacks, and the store adapts automatically.
 const POOLER: &str = "relaybus_stores::postgres::connection::pooler";
@@ -31,7 +33,7 @@ struct Warning;
 impl Write for Warning {
     fn write(&mut self, line: &[u8]) -> io::Result<usize> {
         let text: String = without_passwords(String::from_utf8_lossy(line).trim());
-        writeln!(io::stderr(), "warning: {}", printable(&text))?;
+        writeln!(io::stderr(), "warning: {}", in_prose(&printable(&text)))?;
         Ok(line.len())
     }
 
