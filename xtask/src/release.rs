@@ -146,8 +146,8 @@ const PARTS: &[Part] = &[
     },
     Part {
         name: "pooler",
-        checks: "The store contract and the clients' contract through PgBouncer",
-        paths: &[Group(POSTGRES_CONTRACT), Group(CLIENTS_CONTRACT)],
+        checks: "The store contract through PgBouncer",
+        paths: POSTGRES_CONTRACT,
         run: |tally| Servers::start(&[])?.run(gated("pooler"), tally),
     },
     Part {
@@ -161,7 +161,7 @@ const PARTS: &[Part] = &[
     },
     Part {
         name: "clients",
-        checks: "The adapters' contract on each PostgreSQL client",
+        checks: "The adapters' contract on each PostgreSQL client, also through PgBouncer",
         paths: CLIENTS_CONTRACT,
         run: |tally| Servers::start(&[])?.run(gated("clients"), tally),
     },
@@ -271,7 +271,6 @@ const PARTS: &[Part] = &[
             Path("examples/quickstart"),
             Path("relaybus-cli/tests"),
             Path("relaybus-otel/tests"),
-            Path("relaybus-testing/src/simulation"),
             Path("tests/tests/features"),
         ],
         run: |tally| Servers::start(&["mongodb"])?.run(gated("drills"), tally),
@@ -294,7 +293,9 @@ const PARTS: &[Part] = &[
         checks: "Costs, connections and waits with up to 60 workers and 300 handlers",
         paths: &[
             Group(DISPATCHER),
+            Group(PUBLISHING),
             Group(STORES),
+            Group(STORE_API),
             Group(POSTGRES_TESTS),
             Group(MONGODB_TESTS),
             Path("relaybus-stores/tests/sqlite"),
@@ -426,7 +427,10 @@ pub(crate) fn run(arguments: &[&str]) -> Outcome {
     }
     let parts = request.select(&changed);
     if parts.is_empty() {
-        return Ok("the changes need no part of the release gate".to_owned());
+        return Ok(format!(
+            "nothing ran: {} files changed, and none needs a part of the release gate",
+            changed.len()
+        ));
     }
     for part in &parts {
         println!("{:<19}{}", part.name, part.checks);
@@ -456,7 +460,9 @@ struct Request<'a> {
 impl<'a> Request<'a> {
     fn parse(arguments: &[&'a str]) -> Result<Self, String> {
         let mut request = Self::default();
-        let mut arguments = arguments.iter().copied();
+        let mut arguments = arguments
+            .iter()
+            .flat_map(|argument| argument.splitn(2, '='));
         while let Some(argument) = arguments.next() {
             match argument {
                 "--list" => request.list_only = true,
@@ -467,7 +473,7 @@ impl<'a> Request<'a> {
                 name if PARTS.iter().any(|part| part.name == name) => request.names.push(name),
                 other => {
                     return Err(format!(
-                        "the release gate has no part or option `{other}`: `cargo xtask release --list` shows the parts"
+                        "the release gate has no part or option `{other}`: use `--since COMMIT` or the names that `--list` prints"
                     ));
                 }
             }
@@ -689,6 +695,7 @@ mod tests {
     #[test]
     fn no_release_check_is_selected_without_a_relevant_change() {
         assert!(selected(&["--since", "main"], &[]).is_empty());
+        assert!(selected(&["--since=main"], &[]).is_empty());
         assert!(selected_by("CHANGELOG.md").is_empty());
     }
 

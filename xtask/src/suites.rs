@@ -52,10 +52,10 @@ const WITHOUT_UNIT_TESTS: [&str; 10] = [
     "two-services",
 ];
 
-/// Tests that run only in `cargo xtask release`, as (release check, test target, test name filter). An empty filter
-/// selects the whole target.
+/// Tests that [`remaining`] leaves to `cargo xtask release`, as (part of the gate, test target, test name filter). An
+/// empty filter selects the whole target. The parts `fleet`, `sizes` and `behaviour` have their own lists in
+/// `release.rs`, which must cover their rows here.
 const GATED: &[(&str, &str, &str)] = &[
-    ("pooler", "clients", "_with_prepared_statements"),
     ("pooler", "postgres", "pooled::contract::"),
     (
         "postgres-failover",
@@ -84,11 +84,6 @@ const GATED: &[(&str, &str, &str)] = &[
         "drills",
         "operate",
         "the_incident_drill_is_resolved_on_mongodb",
-    ),
-    (
-        "drills",
-        "operate",
-        "the_incident_drill_is_resolved_without_",
     ),
     ("drills", "operate", "causes::"),
     ("drills", "features", "changes::"),

@@ -199,8 +199,7 @@ const INCIDENTS: [Incident; 11] = [
     },
 ];
 
-/// This incident takes five minutes, so only `cargo xtask release` runs it. The `relaybus` crate tests the same case in
-/// virtual time.
+/// This incident takes five minutes. The `relaybus` crate tests the same case in virtual time.
 const HUNG: Incident = Incident {
     name: "a hung attempt",
     only_on: None,

@@ -85,10 +85,3 @@ rows! {
     add_a_field add_a_variant change_the_shape change_the_meaning rename_the_version rename_the_type
     move_a_handler rename_a_handler split_a_handler remove_a_handler
 }
-
-/// Buses start slowly on MongoDB, so the regular suite tests only this change there. The others run before a release.
-#[cfg(feature = "mongodb")]
-#[tokio::test]
-async fn changing_the_meaning_of_a_field_loses_no_event_on_mongodb() {
-    documented_order(&rows::change_the_meaning(), TestDatabase::mongodb).await;
-}
