@@ -1,8 +1,9 @@
 //! Incidents in which the CLI could give a false all-clear.
 
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::SeqCst};
-use std::time::Duration;
+use std::collections::HashMap;
+use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
+use std::sync::{Arc, Mutex};
+use std::time::{Duration, Instant};
 
 use relaybus::admin::{HandlerView, Plan};
 use relaybus::retry::RetryOverrides;
@@ -82,12 +83,21 @@ fn planned(evening: &Evening, command: &str) -> u64 {
     plan.count.unwrap().number()
 }
 
+/// The number of successful calls for each event id.
+type Handled = Arc<Mutex<HashMap<String, u64>>>;
+
 /// Starts a handler that fails 340 deliveries and has five delayed ones.
-fn outage(evening: &Evening, is_back: &Arc<AtomicBool>, handled: &Arc<AtomicUsize>) -> RelayBus {
+fn outage(evening: &Evening, is_back: &Arc<AtomicBool>, handled: &Handled) -> RelayBus {
     let (flag, counter) = (is_back.clone(), handled.clone());
     let notify = Handler::new("partner.notify", move |event: Envelope<Due>, _| {
         let is_back: bool = flag.load(SeqCst);
-        counter.fetch_add(is_back.into(), SeqCst);
+        if is_back {
+            *counter
+                .lock()
+                .unwrap()
+                .entry(event.id.to_string())
+                .or_default() += 1;
+        }
         std::future::ready(
             is_back
                 .then_some(())
@@ -123,7 +133,7 @@ fn outage(evening: &Evening, is_back: &Arc<AtomicBool>, handled: &Arc<AtomicUsiz
 
 /// Checks that the CLI reports a failing handler's retries and can resolve them. Each store's tests call this.
 pub(crate) fn retries_are_shown_and_mended(evening: &Evening) {
-    let (is_back, handled): (Arc<AtomicBool>, Arc<AtomicUsize>) = Default::default();
+    let (is_back, handled): (Arc<AtomicBool>, Handled) = Default::default();
     let bus: RelayBus = outage(evening, &is_back, &handled);
     let counts = |retrying: u64, dead: u64, done: usize| {
         until(|| {
@@ -132,7 +142,7 @@ pub(crate) fn retries_are_shown_and_mended(evening: &Evening) {
                 view.retrying.number(),
                 view.delayed().number(),
                 view.queue.dead.number(),
-                handled.load(SeqCst),
+                handled.lock().unwrap().len(),
             );
             (seen == (retrying, 5, dead, done))
                 .then_some(())
@@ -150,12 +160,8 @@ pub(crate) fn retries_are_shown_and_mended(evening: &Evening) {
             "relaybus run-now partner.notify",
         ],
     );
-    says(
-        evening,
-        0,
-        "relaybus list --status retrying --all --json | wc -l",
-        &["340"],
-    );
+    let count_retries = "relaybus list --status retrying --all --json | wc -l";
+    says(evening, 0, count_retries, &["340"]);
     assert_eq!(planned(evening, "run-now partner.notify --key k4"), 1);
     says(
         evening,
@@ -173,6 +179,7 @@ pub(crate) fn retries_are_shown_and_mended(evening: &Evening) {
     counts(230, 110, 0);
 
     // With a long `--spread`, each delivery is rescheduled once and still counts as retrying.
+    let spread_at = Instant::now();
     says(
         evening,
         0,
@@ -186,6 +193,8 @@ pub(crate) fn retries_are_shown_and_mended(evening: &Evening) {
     });
     is_back.store(true, SeqCst);
     evening.sh(0, "relaybus run-now partner.notify --yes");
+    // A retry that becomes due during `run-now` can run twice. The spread makes one due every 31 s.
+    let became_due = spread_at.elapsed().as_secs() / 31;
     counts(0, 110, 230);
     says(
         evening,
@@ -194,6 +203,8 @@ pub(crate) fn retries_are_shown_and_mended(evening: &Evening) {
         &["0 retries", "Nothing to do"],
     );
     evening.runtime.block_on(bus.stop()).unwrap();
+    let calls: u64 = handled.lock().unwrap().values().sum();
+    assert!(calls <= 230 + became_due, "{calls} calls");
 }
 
 fn with_refused_payments() -> Evening {
