@@ -115,6 +115,8 @@ struct Judge<'a> {
     moved: Vec<&'a str>,
     poison: Vec<(&'a str, bool)>,
     refused: HashSet<&'a str>,
+    /// The position of each event in the store, by whether its type is [`BOOKED`] and by its name.
+    positions: HashMap<(bool, &'a str), usize>,
     harm: Harm,
 }
 
@@ -138,6 +140,10 @@ impl<'a> Judge<'a> {
                 }
             }
         }
+        let events = evidence
+            .stored
+            .iter()
+            .map(|(kind, name)| (kind == BOOKED, name.as_str()));
         let harm = Harm::of(&evidence.journal);
         let figures = Figures {
             transactions: evidence.transactions.len(),
@@ -152,6 +158,7 @@ impl<'a> Judge<'a> {
             moved,
             poison,
             refused,
+            positions: events.zip(0..).collect(),
             harm,
         }
     }
@@ -198,6 +205,26 @@ impl<'a> Judge<'a> {
             // A frozen process may hold SQLite's write lock, which blocks all others.
             None => self.harm.anybody_stopped(from, to),
         }
+    }
+
+    /// The time from the fault at journal line `from` until `restart` at line `to`. If the new owner started older events
+    /// meanwhile, the delivery was queued behind them, and the time counts from the last of those starts.
+    fn takeover_micros(&self, from: usize, to: usize, restart: &Start) -> u64 {
+        let journal = &self.evidence.journal;
+        let position = |start: &Start| {
+            self.positions
+                .get(&(start.handler == "audit", start.name.as_str()))
+                .copied()
+        };
+        let is_ahead = |line: &&Line| {
+            line.process == journal[to].process
+                && matches!(&line.what, What::Start(start) if position(start) < position(restart))
+        };
+        let since = journal[from..to]
+            .iter()
+            .rfind(is_ahead)
+            .unwrap_or(&journal[from]);
+        journal[to].micros.saturating_sub(since.micros)
     }
 
     /// Checks only the median takeover time, because a new owner may itself be killed or busy before it starts a
@@ -626,12 +653,12 @@ impl<'a> Judge<'a> {
             );
         }
         self.figures.repeated += usize::from(!failed);
+        // Only the first retry after a crash keeps its due time. Later ones wait for a backoff, and behind any backlog.
         if let Some(deed) = deed.filter(|_| !failed && start.claims == last.claims + 1)
+            && start.attempt <= 2
             && !self.delayed(deed.from, number, line.process)
         {
-            let since = line
-                .micros
-                .saturating_sub(self.evidence.journal[deed.from].micros);
+            let since = self.takeover_micros(deed.from, number, start);
             self.figures.takeovers.push(since / 1000);
             let allowed = self
                 .evidence

@@ -364,6 +364,32 @@ fn slow_takeovers_are_detected() {
 }
 
 #[test]
+fn a_late_restart_is_accepted_only_behind_older_events_or_after_a_backoff() {
+    // Just before the restart of the key's fourth event, the new owner starts its `other`th event.
+    for (other, attempt, is_reported) in [(5, 1, true), (1, 1, false), (5, 2, false)] {
+        let mut evidence = well();
+        evidence.longest_takeover = Some(std::time::Duration::from_secs(6));
+        let at = start_at(&evidence, "note", 3);
+        let mut before = evidence.journal[start_at(&evidence, LIMITED, other)].clone();
+        (before.process, before.micros) = (2, evidence.journal[at].micros);
+        again(&mut evidence, at, 2, i64::from(attempt), attempt + 1);
+        evidence.journal.insert(at + 1, before);
+        harm(&mut evidence, at);
+        for line in &mut evidence.journal[at + 2..] {
+            line.micros += 100_000_000;
+        }
+        again(&mut evidence, at, 1, i64::from(attempt) - 1, attempt);
+        evidence.journal.remove(at);
+        let faults = judge(&evidence).0.concat();
+        assert_eq!(
+            faults.contains("taken over only after"),
+            is_reported,
+            "{faults}"
+        );
+    }
+}
+
+#[test]
 fn missing_and_unexpected_dead_letters_are_detected() {
     let key_of =
         |e: &Evidence, handler: &str| e.dead.keys().find(|(of, _)| of == handler).unwrap().clone();
