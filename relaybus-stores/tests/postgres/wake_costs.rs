@@ -139,14 +139,17 @@ mod fleet {
             .unwrap();
         for payload in ["", "0123456789abcdef"] {
             let events = due_now((0..20).map(|_| next_event().to(&["h0", "h1"])));
-            silent.append_alone(&events).await.unwrap();
             let notify = format!(
                 "NOTIFY \"{}.relaybus_deliveries\", '{payload}'",
                 schema.name
             );
-            fleet
-                .handles(40, connect().await.execute(AssertSqlSafe(notify)))
-                .await;
+            // Append only once the count has begun, because a claim from the previous round may still be running.
+            let publish = async {
+                silent.append_alone(&events).await.unwrap();
+                let mut connection = connect().await;
+                connection.execute(AssertSqlSafe(notify)).await.unwrap();
+            };
+            fleet.handles(40, publish).await;
         }
         fleet.stop().await;
         silent.close().await.unwrap();
