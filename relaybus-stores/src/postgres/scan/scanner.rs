@@ -13,7 +13,8 @@
 //!    due deliveries unclaimed, the sweep uses only every second turn. If a turn of a sweep fails, the sweep ends and
 //!    the interval before the next sweep doubles. Otherwise a scan that keeps timing out would block the completions
 //!    and lease renewals in the same statement. A sweep of only some handlers does not postpone the next sweep of all.
-//!    A handler that had no slot during a sweep is swept in its next claims.
+//!    A handler that had no slot during a sweep is swept in its next claims. If a turn of a sweep leaves out handlers
+//!    that were swept earlier, normal turns scan them afterwards.
 //! 3. *Rotate through handlers.* A claim scans at most 64 handlers, and takes an equal share, but at least 20
 //!    deliveries, from each. The next turn starts after the handlers that were served.
 //! 4. *Keep full claims cheap.* A claim is *full* if it gets as many runs as its limit allows. While claims are full, a
@@ -189,10 +190,16 @@ impl Scanner {
             return Pass::Normal;
         }
         let is_open = |one: &Capacity| self.handlers[one.handler].is_being_swept();
-        self.sweep.is_running = free.iter().any(is_open);
+        let was_running = std::mem::replace(&mut self.sweep.is_running, free.iter().any(is_open));
         if !self.sweep.is_running {
             return Pass::Normal;
         }
+        // Handlers that this cycle leaves out may have new deliveries. A running sweep of more than `WINDOW` handlers
+        // always leaves some out, so there the dispatcher repeats the wake-ups instead, which costs nothing when idle.
+        if !free.iter().all(is_open) && (!was_running || free.len() <= WINDOW) {
+            self.unseen = free.len();
+        }
+
         free.retain(is_open);
         self.sweep.awaits_result = true;
         Pass::Sweep
@@ -239,7 +246,7 @@ impl Scanner {
                 self.was_full |= is_full;
             }
         }
-        is_full
+        self.was_full
             || result.hit_byte_limit
             || plan.leaves_more
             || self.last_claim_was_full

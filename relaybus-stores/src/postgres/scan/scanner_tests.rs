@@ -40,6 +40,14 @@ fn followers(scan: &HandlerScan) -> HandlerResult {
     }
 }
 
+/// Results in which only the unkeyed scan of `handler` finds deliveries, and as many as it requested.
+fn fills(handler: usize) -> impl Fn(&HandlerScan) -> HandlerResult {
+    move |scan| match scan.unkeyed {
+        Some(range) if scan.handler == handler => unkeyed(range.rows, 0),
+        _ => HandlerResult::default(),
+    }
+}
+
 struct Turns(Scanner);
 
 impl Turns {
@@ -80,6 +88,18 @@ impl Turns {
         };
         let more = self.0.record(&plan, &result);
         (plan, more)
+    }
+
+    /// Runs empty cycles until nothing more is due. Returns each cycle's kind, and how many handlers it scanned.
+    fn until_idle(&mut self, now: i64) -> Vec<(Pass, usize)> {
+        let mut cycles = Vec::new();
+        loop {
+            let (plan, more) = self.take(now, |_| HandlerResult::default());
+            cycles.push((plan.pass, plan.handlers.len()));
+            if !more {
+                return cycles;
+            }
+        }
     }
 
     /// Plans the next cycle, and returns its kind and the first handler's range of unkeyed deliveries.
@@ -144,16 +164,17 @@ fn after_a_sweep_that_failed_the_next_one_waits_twice_as_long() {
 
 #[test]
 fn the_sweep_of_a_partial_claim_does_not_postpone_that_of_all_handlers() {
-    assert_eq!(after_a_sweep_of_one_handler(true), (Pass::Sweep, 2));
+    assert_eq!(after_a_sweep_of_one_handler(true), [(Pass::Sweep, 2)]);
 }
 
 #[test]
-fn a_handler_that_had_no_slot_during_a_sweep_is_swept_later() {
-    assert_eq!(after_a_sweep_of_one_handler(false), (Pass::Sweep, 1));
+fn a_handler_that_had_no_slot_during_a_sweep_is_swept_later_and_the_others_are_still_scanned() {
+    let expected = [(Pass::Sweep, 1), (Pass::Normal, 2)];
+    assert_eq!(after_a_sweep_of_one_handler(false), expected);
 }
 
-/// The kind of the next cycle for both handlers, and how many of them it scans.
-fn after_a_sweep_of_one_handler(is_partial: bool) -> (Pass, usize) {
+/// Sweeps one of two handlers, and returns the cycles of the following claims for both.
+fn after_a_sweep_of_one_handler(is_partial: bool) -> Vec<(Pass, usize)> {
     let mut turns = Turns::begun(2);
     let free = Capacity {
         handler: 0,
@@ -173,8 +194,33 @@ fn after_a_sweep_of_one_handler(is_partial: bool) -> (Pass, usize) {
     };
     assert_eq!(plan.pass, Pass::Sweep);
     assert!(!turns.0.record(&plan, &result));
-    let plan = turns.plan(1_002);
-    (plan.pass, plan.handlers.len())
+    turns.until_idle(1_002)
+}
+
+#[test]
+fn the_last_cycle_of_a_sweep_reports_the_backlog_of_a_handler_that_it_left_out() {
+    let mut turns = Turns(Scanner::new(WINDOW + 1));
+    assert_eq!(turns.take(1, fills(0)).0.pass, Pass::Sweep);
+    assert_eq!(turns.take(1, fills(1)).0.pass, Pass::Normal);
+    // Leave the backlog of handler 1 as the only reason for another cycle.
+    turns.0.unseen = 0;
+    let (plan, more) = turns.take(1, |_| HandlerResult::default());
+    assert_eq!((plan.pass, turns.0.sweep.is_running), (Pass::Sweep, false));
+    assert!(more);
+}
+
+#[test]
+fn a_normal_cycle_follows_a_sweep_that_finishes_its_handlers_in_different_cycles() {
+    let mut turns = Turns(Scanner::new(2));
+    turns.take(1, fills(0));
+    let expected = [(Pass::Normal, 2), (Pass::Sweep, 1), (Pass::Normal, 2)];
+    assert_eq!(turns.until_idle(1), expected);
+}
+
+#[test]
+fn an_idle_sweep_of_many_handlers_scans_each_once() {
+    let expected = [(Pass::Sweep, WINDOW), (Pass::Sweep, 100 - WINDOW)];
+    assert_eq!(Turns::begun(100).until_idle(1_001), expected);
 }
 
 #[test]
