@@ -33,6 +33,8 @@ mod outage;
 mod production;
 #[path = "postgres/read_only.rs"]
 mod read_only;
+#[path = "postgres/rotation.rs"]
+mod rotation;
 #[path = "postgres/silence.rs"]
 mod silence;
 #[path = "postgres/switchover.rs"]

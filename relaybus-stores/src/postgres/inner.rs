@@ -43,7 +43,7 @@ pub(super) struct Inner {
     /// end their sessions. Publishing without a transaction and admin queries still work afterwards. See
     /// [`Inner::watch_supplied_pool`].
     pub(super) pool_watch: OnceLock<AbortOnDrop>,
-    pub(super) kept: Arc<ReusableConnections>,
+    pub(super) reusable_connections: Arc<ReusableConnections>,
     /// Whether the store may call the SQL function that completes deliveries (`sql/complete_function.sql`).
     pub(super) has_complete_function: AtomicBool,
     /// Whether the store may also call the functions that complete by primary key, and that key exists. The sessions
@@ -61,11 +61,11 @@ pub(super) struct Inner {
     pub(super) admin_query_permits: Arc<Semaphore>,
     /// Limits how many transactions of admin actions run at the same time, each on its own connection.
     pub(super) admin_step_permits: Arc<Semaphore>,
-    pub(super) spare: Arc<IdleAdminConnection>,
-    pub(super) shared: Arc<SharedConnections>,
+    pub(super) idle_admin_connection: Arc<IdleAdminConnection>,
+    pub(super) shared_connections: Arc<SharedConnections>,
     pub(super) contended_keys: ContendedKeys,
     pub(super) own_locks: Arc<OwnLocks>,
-    pub(super) shares: PoolQuotas,
+    pub(super) pool_quotas: PoolQuotas,
     pub(super) link: Arc<ServerLink>,
     /// The database's name and the server's address, for error messages.
     pub(super) address: String,
@@ -108,7 +108,7 @@ impl Inner {
             _replacing: spawn(replacing),
             _trimming: spawn(trim(internal_pool.clone())),
             internal_pool,
-            kept: ReusableConnections::new(pool.clone()),
+            reusable_connections: ReusableConnections::new(pool.clone()),
             has_complete_function: AtomicBool::new(false),
             can_complete_by_id: AtomicBool::new(false),
             has_timeline_functions: AtomicBool::new(false),
@@ -116,14 +116,14 @@ impl Inner {
             failed_over: Mutex::default(),
             admin_query_permits: Arc::new(Semaphore::new(INTERNAL_CONNECTIONS as usize / 2)),
             admin_step_permits: Arc::new(Semaphore::new(2)),
-            spare: Arc::default(),
+            idle_admin_connection: Arc::default(),
             purge_candidates: Mutex::default(),
             lookup_finds_all: Mutex::default(),
             address: address_of(&login.options()),
-            shared: SharedConnections::new(login.clone(), Arc::clone(&link)),
+            shared_connections: SharedConnections::new(login.clone(), Arc::clone(&link)),
             contended_keys: ContendedKeys::default(),
             own_locks: Arc::default(),
-            shares: PoolQuotas::of(pool.options().get_max_connections()),
+            pool_quotas: PoolQuotas::of(pool.options().get_max_connections()),
             wakeups: Arc::new(Wakeups::new(
                 names.channel(),
                 login.clone(),

@@ -265,7 +265,7 @@ impl EventStore for PostgresStore {
         capabilities.reports_commits = self.inner.wakeups.receives_notifications();
         capabilities.strictest_isolation = Some(IsolationLevel::Serializable);
         capabilities.isolation_levels = true;
-        capabilities.handler_transactions = Some(self.inner.shares.max_handlers);
+        capabilities.handler_transactions = Some(self.inner.pool_quotas.max_handlers);
         capabilities.handle_advice = Some(
             "To use a client other than sqlx 0.9, pass its pool to `PostgresStore::transactions_on`",
         );
@@ -414,7 +414,7 @@ impl EventStore for PostgresStore {
     fn force_close(&self) {
         self.inner.optional_steps.cancel();
         self.inner.wakeups.close();
-        self.inner.shared.force_close();
+        self.inner.shared_connections.force_close();
         // sqlx marks a pool as closed as soon as `close` is called. The returned future would wait for the connections
         // that are in use, so drop it.
         if self.inner.owns_pool {

@@ -14,7 +14,7 @@ use sqlx::{AssertSqlSafe, Executor};
 use crate::ledger::{Books, Ledger, entry, in_time, pause_seconds, until, without_timeouts};
 use crate::outage::Server;
 
-const BEGIN: &str = "SET LOCAL relaybus.transaction";
+pub const BEGIN: &str = "SET LOCAL relaybus.transaction";
 
 #[derive(Clone, Copy, Debug, PartialEq)]
 enum Call {
@@ -61,7 +61,7 @@ async fn work_resumes_after_a_connection_hangs_at_any_round_trip() {
     tokio::join!(join_all(cases), queries, pauses, lock);
 }
 
-async fn database(server: &Server, name: &str) -> PgConnectOptions {
+pub async fn database(server: &Server, name: &str) -> PgConnectOptions {
     let create = AssertSqlSafe(format!("CREATE DATABASE {name}"));
     server.connect().await.execute(create).await.unwrap();
     server.options().database(name).ssl_mode(PgSslMode::Disable)

@@ -70,7 +70,7 @@ impl Inner {
         let mut sent = self.append_by_shared(batch).await?;
         let mut share = None;
         if !matches!(sent, Sent::Stored) && may_wait(batch) {
-            share = Some(self.shares.publish().await?);
+            share = Some(self.pool_quotas.publish().await?);
             if matches!(sent, Sent::Unsent) {
                 // Waiting for the permit to use a pool connection may have taken a while. Whatever kept the batch off
                 // the shared connections, such as a contended ordering key, may have ended since, so try them again.
@@ -149,7 +149,7 @@ impl Inner {
                 break;
             }
             sent = match self
-                .shared
+                .shared_connections
                 .acquire(|| fresh.then(|| QueuedBatch::of(batch)))
                 .await
             {

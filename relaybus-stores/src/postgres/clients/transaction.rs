@@ -56,10 +56,7 @@ impl<P: PgClientPool> ClientTransaction<P> {
         let modes = isolation_text(options).trim();
         let chain = (inner.builder.chains == Some(true))
             .then(|| Chain::new(format!("BEGIN {modes}; {settings}"), None));
-        let origin = Origin {
-            is_foreign: true,
-            ..Origin::now()
-        };
+        let origin = Origin::now();
         let limit = pool.__acquire_timeout().unwrap_or(Duration::MAX);
         let limit = limit.saturating_add(BEGIN_TIMEOUT / 2).max(BEGIN_TIMEOUT);
         let begin =

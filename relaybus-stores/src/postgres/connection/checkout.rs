@@ -24,7 +24,7 @@ impl<T> Checkout<T> {
         }
     }
 
-    /// Returns the connection without the guard. Dropping it then returns it to its pool.
+    /// Returns the connection without the guard. Its own `Drop` then returns it to its pool or closes it.
     #[allow(clippy::expect_used, reason = "both takers consume the guard")]
     pub(crate) fn release(mut self) -> T {
         self.connection.take().expect(PRESENT)

@@ -22,11 +22,11 @@ impl Inner {
     pub(crate) async fn close(&self) {
         self.optional_steps.cancel();
         self.wakeups.close();
-        self.shared.close().await;
+        self.shared_connections.close().await;
         if self.owns_pool {
             self.pool.close().await;
         }
-        if let Some(spare) = self.spare.take() {
+        if let Some(spare) = self.idle_admin_connection.take() {
             spare.close().await;
         }
         self.internal_pool.close().await;
@@ -83,8 +83,8 @@ impl Inner {
         }
         self.optional_steps.cancel();
         self.wakeups.close();
-        self.shared.close_free().await;
-        if let Some(spare) = self.spare.take() {
+        self.shared_connections.close_free().await;
+        if let Some(spare) = self.idle_admin_connection.take() {
             spare.close().await;
         }
         while let Some(connection) = self.internal_pool.try_acquire() {

@@ -83,7 +83,6 @@ impl<'c> PgHandle<'c> {
             Kind::Detached(_) => Origin::now(),
             Kind::AppSqlx(_) | Kind::AppClient(_) => Origin {
                 since: None,
-                is_foreign: true,
                 ..Origin::now()
             },
         }

@@ -46,8 +46,7 @@ impl Inner {
                 options: adapt_options(store.login.options(), features, &[]),
             })
         };
-        let role = self.login.options().get_username().to_owned();
-        self.link.watchdog.start(role, Box::new(router));
+        self.link.watchdog.start(Box::new(router));
     }
 
     /// Returns a connection for internal statements. `what` names the operation in error messages.

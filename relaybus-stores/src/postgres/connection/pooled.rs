@@ -8,6 +8,7 @@ use sqlx::postgres::{PgConnection, PgPool, PgRow};
 use sqlx::{AssertSqlSafe, Postgres};
 
 use super::silence::{Origin, PING_TIMEOUT, Watchdog};
+use super::sqlx_internals::return_to_pool;
 use crate::postgres::background::{detach, timed_out, timeout};
 
 /// Begins a transaction that runs no application code. The timeout releases its locks if this process vanishes.
@@ -82,8 +83,7 @@ impl Pooled {
 impl Drop for Pooled {
     fn drop(&mut self) {
         if self.is_reusable {
-            // sqlx would do the same, but wait forever for its ping. Dropping this future closes the connection.
-            let mut returning = Box::pin(self.connection.return_to_pool());
+            let mut returning = return_to_pool(&mut self.connection);
             let watchdog = Arc::clone(&self.watchdog);
             detach(async move {
                 watchdog.watch(Origin::now(), returning.as_mut()).await;
@@ -97,7 +97,7 @@ impl Drop for Pooled {
 /// Pings all idle connections at once. They usually go silent together, and would otherwise delay one call each.
 pub(super) fn test_idle(pool: &PgPool, watchdog: &Arc<Watchdog>) {
     for mut idle in (0..pool.num_idle()).map_while(|_| pool.try_acquire()) {
-        let (returning, watchdog) = (Box::pin(idle.return_to_pool()), Arc::clone(watchdog));
+        let (returning, watchdog) = (return_to_pool(&mut idle), Arc::clone(watchdog));
         detach(async move {
             watchdog.ping(returning).await;
         });

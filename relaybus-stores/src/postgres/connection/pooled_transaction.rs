@@ -17,14 +17,13 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Instant;
 
-use sqlx::postgres::PgTransactionManager;
 use sqlx::{AssertSqlSafe, Connection, PgConnection, PgPool, SqlSafeStr};
-use sqlx_core::transaction::TransactionManager;
 use tokio::sync::OwnedSemaphorePermit;
 
 use super::checkout::Checkout;
 use super::pooled::{Pooled, test_idle};
 use super::silence::{Origin, Watchdog};
+use super::sqlx_internals;
 use crate::lent::Registered;
 use crate::postgres::background::{detach, instant};
 use crate::postgres::error::is_connection_lost;
@@ -42,7 +41,6 @@ const MAX_ROLLBACK_TRIES: usize = 8;
 /// A pool connection with an open transaction.
 #[derive(Debug)]
 pub(crate) struct PooledTransaction {
-    /// Not a sqlx `Transaction`, which offers no way to close a silent connection.
     pub(super) open: Registered<Pooled>,
     /// When the connection was taken from the pool.
     pub(super) since: Instant,
@@ -66,8 +64,8 @@ impl PooledTransaction {
     ) -> sqlx::Result<Checkout<Self>> {
         let mut open = Pooled::acquire(&pool, &watchdog).await?;
         open.is_reusable = false;
-        let begin = Some(AssertSqlSafe(begin).into_sql_str());
-        let begun = open.run(|on| PgTransactionManager::begin(on, begin)).await;
+        let begin = AssertSqlSafe(begin).into_sql_str();
+        let begun = open.run(|on| sqlx_internals::begin(on, begin)).await;
         if begun.as_ref().is_err_and(is_connection_lost) {
             test_idle(&pool, &watchdog);
         }
@@ -99,7 +97,7 @@ impl PooledTransaction {
             }
             // Only an empty transaction is left, which sqlx still has to end. Commit it, because a rollback would appear
             // as a failure in the server's statistics.
-            PgTransactionManager::commit(&mut open.connection).await
+            sqlx_internals::commit(&mut open.connection).await
         };
         let ended = open.watchdog.watch(origin, pin!(ending)).await;
         open.is_reusable = matches!(ended, Some(Ok(())));

@@ -61,7 +61,7 @@ pub struct PgTransaction {
     pooled: Checkout<PooledTransaction>,
     /// Keeps the connection for a few milliseconds after the commit, so that the next transaction can skip the pool.
     /// Only used on the store's own pool, without a connection pooler.
-    kept: Arc<ReusableConnections>,
+    reusable_connections: Arc<ReusableConnections>,
     state: CommitState,
 }
 
@@ -113,7 +113,7 @@ impl Inner {
         more: &str,
     ) -> Result<PgTransaction> {
         self.detect_pooler().await?;
-        let share = self.shares.transaction(options).await?;
+        let share = self.pool_quotas.transaction(options).await?;
         // A *guarded* connection is read-only outside this transaction, so that writes fail instead of autocommitting
         // if the application ends the transaction early. That is safe only if the store has the server session to
         // itself: on its own pool, and not behind a connection pooler.
@@ -131,7 +131,7 @@ impl Inner {
                 format!("BEGIN READ WRITE{modes}; {settings}"),
                 Some(format!("BEGIN; {text}")),
             );
-            let permit = self.kept.permit().await;
+            let permit = self.reusable_connections.permit().await;
             let mut pooled = self.begin_guarded(&text).await?;
             pooled.permit = permit;
             (pooled, chain)
@@ -149,13 +149,13 @@ impl Inner {
         let chain = chains.then_some(chain);
         Ok(PgTransaction {
             pooled,
-            kept: Arc::clone(&self.kept),
+            reusable_connections: Arc::clone(&self.reusable_connections),
             state: CommitState::new(self, options, chain, is_guarded, share, origin),
         })
     }
 
     async fn begin_guarded(&self, text: &str) -> Result<Checkout<PooledTransaction>> {
-        if let Some(mut pooled) = self.kept.take() {
+        if let Some(mut pooled) = self.reusable_connections.take() {
             pooled.is_empty = false;
             if pooled.open.send(text).await.is_ok() {
                 return Ok(pooled);
@@ -273,7 +273,7 @@ impl Commits for PgTransaction {
     async fn release(mut self, is_usable: bool) {
         self.pooled.is_empty = is_usable;
         if is_usable && self.state.is_guarded {
-            self.kept.put(self.pooled);
+            self.reusable_connections.put(self.pooled);
         }
     }
 }

@@ -74,7 +74,7 @@ pub(super) async fn apply(store: &Inner, edits: Edits<'_>) -> Result<Record> {
                 store.wakeups.wake_all();
                 match prepared.slack {
                     Some(_) => prepared.connection.close().await,
-                    None => store.spare.put(prepared.connection),
+                    None => store.idle_admin_connection.put(prepared.connection),
                 }
                 return Ok(record);
             }
@@ -140,7 +140,8 @@ impl<'a> PreparedStep<'a> {
         let limit: Duration = slack.map_or(PAGE_TIMEOUT, |_| FULL_SCAN_TIMEOUT);
         // Reuse the connection that the previous admin action has left open, if any. A purge (`slack` is set) cannot,
         // because it needs a connection with a longer timeout.
-        let spare: Option<SessionConnection> = slack.map_or_else(|| store.spare.take(), |_| None);
+        let spare: Option<SessionConnection> =
+            slack.map_or_else(|| store.idle_admin_connection.take(), |_| None);
         let open = || SessionConnection::new(store.login.clone(), limit, Arc::clone(&store.link));
         Ok(Self {
             store,
