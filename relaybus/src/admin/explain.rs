@@ -444,7 +444,7 @@ impl Facts {
         let (holder, slots) = running.into_iter().max_by_key(|(_, slots)| *slots)?;
         (slots > 0).then(|| {
             format!(
-                ". The handlers of a worker share its slots, and {holder} holds {slots} of them"
+                ". The handlers of a worker share its slots, and {holder} holds {slots} of them. If its long calls pile up, limit it with `concurrency`"
             )
         })
     }

@@ -382,6 +382,54 @@ async fn every_handler_progresses_when_backlogs_outnumber_the_slots_or_connectio
     }
 }
 
+#[tokio::test(start_paused = true)]
+async fn a_slow_handler_keeps_up_on_two_slots_beside_a_backlog_and_a_quick_handler() {
+    let [export, invoice, mail] = [secs(10), ms(500), ms(10)].map(Calls::of);
+    let bus = builder(store())
+        .dispatcher(DispatcherOptions::default().concurrency(2))
+        .handler(export.plain::<Note>("export"))
+        .handler(invoice.plain::<Placed>("invoice"))
+        .handler(mail.plain::<Shipped>("mail"));
+    let bus = bus.build().unwrap();
+    start_with_notes(&bus, 100).await;
+    for second in 0..200 {
+        if second % 2 == 0 {
+            publish(&bus, 1, |_| placed(&second.to_string(), 0)).await;
+        }
+        if second % 5 == 0 {
+            publish(&bus, 1, |_| shipped(&second.to_string())).await;
+        }
+        pass(secs(1)).await;
+    }
+    assert_eq!((invoice.started(), mail.started()), (100, 40));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_concurrency_limit_on_a_backlog_keeps_a_quick_handler_prompt_beside_another_slow_one() {
+    for (concurrency, is_prompt) in [(10, false), (8, true)] {
+        let [export, invoice, mail] = [secs(60), secs(10), ms(10)].map(Calls::of);
+        let handlers = [
+            export.plain::<Note>("export").concurrency(concurrency),
+            invoice.plain::<Placed>("invoice"),
+            mail.plain::<Shipped>("mail"),
+        ];
+        let bus = bus(&store(), handlers);
+        start_with_notes(&bus, 100).await;
+        let mut late = 0;
+        for number in 0..200 {
+            if number % 10 == 0 {
+                publish(&bus, 1, |_| placed(&number.to_string(), 0)).await;
+            }
+            publish(&bus, 1, |_| shipped(&number.to_string())).await;
+            pass(ms(100)).await;
+            // Without a limit, the first calls of `export` hold every slot.
+            late += usize::from(number >= 100 && mail.started() <= number);
+            pass(ms(1_900)).await;
+        }
+        assert_eq!(late == 0, is_prompt, "{late} late with {concurrency}");
+    }
+}
+
 /// A broker on which every destination except `quick` is slow.
 #[derive(Debug)]
 struct UnevenBroker([Arc<Calls>; 2]);

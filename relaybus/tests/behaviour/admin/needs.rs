@@ -198,7 +198,7 @@ async fn the_report_of_a_starved_handler_names_the_handler_that_holds_the_slots(
     pass(secs(310)).await;
     says(
         &shop.explain("quick#q").await.sentence,
-        "slow holds 10 of them",
+        "slow holds 10 of them. If its long calls pile up, limit it with `concurrency`",
     );
     assert!(!shop.explain("slow#e0011").await.sentence.contains("holds"));
     assert!(!kinds(&shop).await.contains(&NeedKind::Behind));
