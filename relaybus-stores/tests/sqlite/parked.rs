@@ -15,11 +15,12 @@ use crate::parked_keys::{
 /// This test only counts statements. `plans.rs` checks that they read only due rows.
 #[tokio::test]
 async fn parked_keys_cause_as_many_statements_as_keys_that_wait_for_a_retry() {
+    let keys = std::env::var_os("CI").map_or(1_000, |_| 10_000);
     let mut costs = Vec::new();
     for blocker in [Blocker::Retry, Blocker::ParkedDeadLetter] {
         let fixture = Fixture::new().await;
         let store = Arc::new(fixture.store.clone());
-        block_keys(&store, blocker, 10_000).await;
+        block_keys(&store, blocker, keys).await;
         let before = store.calls();
         let turns = drain_other_keys(&store, blocker).await;
         let after = store.calls();

@@ -1,5 +1,6 @@
 //! Runs one test case on its own runtime, with a timeout so that a hanging store fails the test by name.
 
+use std::pin::{Pin, pin};
 use std::time::Duration;
 
 /// The timeout for one test case. It only exists to name a case that hangs, and says nothing about speed. The longest
@@ -17,12 +18,17 @@ pub fn run<F, C>(name: &str, factory: F, case: C)
 where
     C: AsyncFnOnce(&F),
 {
+    run_erased(name, pin!(async { case(&factory).await }));
+}
+
+/// Not generic, so that the runtime's code is not compiled again for each case.
+fn run_erased(name: &str, case: Pin<&mut dyn Future<Output = ()>>) {
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .worker_threads(2)
         .enable_all()
         .build()
         .expect("a runtime");
-    let ended = runtime.block_on(async { tokio::time::timeout(CASE_LIMIT, case(&factory)).await });
+    let ended = runtime.block_on(async { tokio::time::timeout(CASE_LIMIT, case).await });
     assert!(
         ended.is_ok(),
         "case `{name}` did not end within {CASE_LIMIT:?}"

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use crate::kit::{Broker, Note, Placed, Seen, deliveries, memory, note, placed};
 
 #[tokio::test(start_paused = true)]
-async fn a_payload_of_20_megabytes_is_delivered_intact() {
+async fn a_payload_of_many_megabytes_is_delivered_intact() {
     let (seen, broker) = (Seen::<usize>::default(), Broker::new("kafka"));
     let keep = seen.clone();
     let bus = memory()
@@ -18,7 +18,8 @@ async fn a_payload_of_20_megabytes_is_delivered_intact() {
         }))
         .build()
         .unwrap();
-    let text = "é\"\\\n".repeat(4 * 1024 * 1024);
+    let megabytes = std::env::var_os("CI").map_or(5, |_| 20);
+    let text = "é\"\\\n".repeat(megabytes / 5 * 1024 * 1024);
     bus.publish_detached(note(&text)).await.unwrap();
     assert_eq!(bus.drain().await.unwrap(), 2);
     assert_eq!(seen.all(), [text.len()]);

@@ -162,7 +162,7 @@ fn one_transaction_can_complete_several_deliveries_of_a_run() {
 fn commit_callbacks_finish_before_the_published_event_can_be_claimed() {
     let store = MemoryStore::new();
     let rows = Arc::new(Mutex::new(Vec::new()));
-    let count = 2_000;
+    let count = std::env::var_os("CI").map_or(400, |_| 2_000);
     std::thread::scope(|scope| {
         let publisher = || {
             for number in 0..count {

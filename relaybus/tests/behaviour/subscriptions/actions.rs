@@ -222,8 +222,12 @@ async fn a_handler_stays_paused_while_its_backfill_is_unfinished() {
         "{error}"
     );
     // Push the unfinished backfill off the first page of the audit log. It must still block the actions
-    // below.
-    let other = admin.plan(Action::Pause(whole("other"))).await.unwrap();
+    // below. Pausing a key, unlike a whole handler, does not read the log each time.
+    let key = PauseTarget {
+        key: Some(relaybus::event::OrderingKey::new("k").unwrap()),
+        ..whole("other")
+    };
+    let other = admin.plan(Action::Pause(key)).await.unwrap();
     for number in 0..=relaybus::store::MAX_PAGE {
         let mut plan = other.clone();
         plan.id = format!("{number:032x}");
