@@ -60,3 +60,14 @@ page!(program, include_str!("../docs/program.md"));
 page!(macros, include_str!("../docs/macros.md"));
 page!(errors, include_str!("../docs/errors.md"));
 page!(inside, include_str!("../docs/inside.md"));
+page!(
+    postgres_failures,
+    include_str!("../docs/stores/postgres-failures.md")
+);
+page!(postgres_sql, include_str!("../docs/stores/postgres-sql.md"));
+page!(worker_failures, include_str!("../docs/worker-failures.md"));
+page!(
+    ended_transactions,
+    include_str!("../docs/ended-transactions.md")
+);
+page!(logging, include_str!("../docs/logging.md"));

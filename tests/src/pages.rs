@@ -63,3 +63,20 @@ page!(
 page!(Sqlite, include_str!("../../docs/stores/sqlite.md"));
 #[cfg(feature = "postgres")]
 page!(Postgres, include_str!("../../docs/stores/postgres.md"));
+page!(
+    PostgresFailures,
+    include_str!("../../docs/stores/postgres-failures.md")
+);
+page!(
+    PostgresSql,
+    include_str!("../../docs/stores/postgres-sql.md")
+);
+page!(
+    WorkerFailures,
+    include_str!("../../docs/worker-failures.md")
+);
+page!(
+    EndedTransactions,
+    include_str!("../../docs/ended-transactions.md")
+);
+page!(Logging, include_str!("../../docs/logging.md"));
