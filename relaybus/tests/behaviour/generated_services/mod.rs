@@ -1,5 +1,13 @@
 //! Runs generated services under virtual time, and checks what `docs/tuning.md` promises about sharing slots.
 //!
+//! The tests compare each service with an ideal worker, which starts the oldest delivery whenever a slot is free:
+//!
+//! | Property | Exception |
+//! | --- | --- |
+//! | With at least ten slots and up to 75% load, each handler's p95 wait is at most twice the ideal worker's plus two polls. | When a burst needs every slot, the other handlers' later events overtake it, because they must not wait for it. The burst then gets only the slots that their traffic leaves, out of at least four fifths of all slots. |
+//! | While work has waited for two polls, at most a fifth of the slots are idle, or one slot if that is more. | After another handler's burst, more slots can stay free for up to three polls, so that long calls do not block its next burst. The bound holds on average over ten polls. A batch uses one slot, however many are idle. |
+//! | Once the runs that held every slot have ended, a quick handler beside any backlog starts within two polls. | A slow handler that holds no slot may take the last one. The quick handler then waits for the next run to end. The tests allow that for fewer than one event in ten. |
+//!
 //! `RELAYBUS_SERVICE_SEEDS=500` runs more seeds, and `RELAYBUS_SERVICE_SEED=7` runs one.
 
 mod oracle;
