@@ -141,16 +141,15 @@ async fn an_idle_worker_retries_soon_after_an_outage_while_the_other_worker_is_f
 async fn frequent_probes_of_a_broken_worker_cause_no_further_dead_letters() {
     // The limits are the dead letters of release 0.8.0, which probes once per minute.
     for (attempts, limits) in [
-        (3, [99, 99, 99]),
-        (5, [99, 99, 99]),
-        (6, [99, 99, 99]),
-        (8, [99, 99, 99]),
+        (3, [1, 3, 4]),
+        (5, [1, 2, 1]),
+        (6, [1, 1, 0]),
+        (8, [1, 0, 0]),
     ] {
         for (events, limit) in [1, 3, 10].into_iter().zip(limits) {
             let (workers, handled) = beside_a_full_worker(Duration::MAX, attempts, events).await;
             pass(secs(400)).await;
             let dead = events - handled.count();
-            println!("DEAD {attempts} {events} {dead}");
             assert!(
                 dead <= limit,
                 "{dead} of {events}, with {attempts} attempts"
