@@ -3,7 +3,7 @@
 use std::error::Error;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use tokio::task::JoinSet;
 
@@ -11,16 +11,13 @@ use super::order::{Order, PUBLISHERS};
 
 type Failure = Box<dyn Error + Send + Sync>;
 
-const STEADY_INTERVAL: Duration = Duration::from_millis(5);
 const WEBHOOKS: &str = include_str!("../../examples/quickstart/data/webhooks.jsonl");
 
-/// What the publishers send, and how fast.
+/// What the publishers send.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Traffic {
     /// Orders, as fast as possible.
     Orders,
-    /// One order per [`STEADY_INTERVAL`].
-    Steady,
     /// Orders that each carry one of the quickstart's webhooks, as fast as possible.
     Webhooks,
 }
@@ -54,10 +51,6 @@ where
                 let mut order: Order = Order::new(number, keys);
                 match traffic {
                     Traffic::Orders => {}
-                    Traffic::Steady => {
-                        let due: Instant = started + STEADY_INTERVAL * u32::try_from(number)?;
-                        tokio::time::sleep_until(due.into()).await;
-                    }
                     Traffic::Webhooks => {
                         order.webhook = serde_json::from_str(webhooks[number % webhooks.len()])?;
                     }

@@ -1,6 +1,6 @@
 //! How the benchmark starts a peer for the headline workload.
 //!
-//! The command is `<program> headline <url> <mode> <events> <keys> Orders|Steady|Webhooks`. The peer prints `ready`
+//! The command is `<program> headline <url> <mode> <events> <keys> Orders|Webhooks`. The peer prints `ready`
 //! when it has prepared its tables, and waits for a line on its standard input. The modes are:
 //!
 //! - `publish` then publishes the events and prints the seconds that this took.
@@ -18,7 +18,8 @@ pub(crate) type Failure = Box<dyn Error + Send + Sync>;
 /// The size of the connection pool, which is the default of relaybus.
 pub(crate) const POOL_SIZE: u32 = 16;
 
-const USAGE: &str = "usage: <program> headline <url> publish|fill|handle|combined <events> <keys> Orders|Steady|Webhooks";
+const USAGE: &str =
+    "usage: <program> headline <url> publish|fill|handle|combined <events> <keys> Orders|Webhooks";
 
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(crate) enum Mode {
@@ -57,7 +58,6 @@ impl Request {
             keys: keys.parse()?,
             traffic: match traffic.as_str() {
                 "Orders" => Traffic::Orders,
-                "Steady" => Traffic::Steady,
                 "Webhooks" => Traffic::Webhooks,
                 _ => return Err(USAGE.into()),
             },

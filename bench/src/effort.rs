@@ -1,5 +1,7 @@
-//! Measures wall-clock time, and the CPU time of this process or of the whole machine.
+//! Measures wall-clock time, and the CPU time of a process or of the whole machine.
 
+use std::collections::BTreeMap;
+use std::ffi::OsString;
 use std::time::{Duration, Instant};
 
 use crate::figures::Figure;
@@ -122,14 +124,34 @@ fn read_calls() -> f64 {
 
 /// Processor time of the living threads so far, in microseconds.
 fn process_cpu() -> f64 {
-    let Ok(threads) = std::fs::read_dir("/proc/self/task") else {
-        return 0.0;
-    };
-    let times = threads
-        .flatten()
-        .filter_map(|thread| std::fs::read_to_string(thread.path().join("schedstat")).ok());
-    times
-        .filter_map(|text| text.split(' ').next()?.parse::<f64>().ok())
-        .sum::<f64>()
-        / 1e3
+    ProcessCpu::new(std::process::id()).read()
+}
+
+/// Reads the CPU time of a process from the scheduler, which counts nanoseconds for each thread.
+#[derive(Debug)]
+pub(crate) struct ProcessCpu {
+    process: u32,
+    /// The last reading of each thread. A thread that has ended keeps its entry, so that the sum does not fall.
+    threads: BTreeMap<OsString, f64>,
+}
+
+impl ProcessCpu {
+    pub(crate) fn new(process: u32) -> Self {
+        Self {
+            process,
+            threads: BTreeMap::new(),
+        }
+    }
+
+    /// The CPU time so far, in microseconds.
+    pub(crate) fn read(&mut self) -> f64 {
+        let threads = std::fs::read_dir(format!("/proc/{}/task", self.process));
+        for thread in threads.into_iter().flatten().flatten() {
+            let text = std::fs::read_to_string(thread.path().join("schedstat")).unwrap_or_default();
+            if let Some(Ok(nanoseconds)) = text.split(' ').next().map(str::parse::<f64>) {
+                self.threads.insert(thread.file_name(), nanoseconds);
+            }
+        }
+        self.threads.values().sum::<f64>() / 1e3
+    }
 }

@@ -53,8 +53,14 @@ fn main() -> Result<(), BoxError> {
     let smoke = arguments.iter().any(|argument| argument == "--smoke");
     let wanted: Vec<&String> = arguments
         .iter()
-        .filter(|argument| !argument.starts_with("--"))
+        .filter(|argument| argument.as_str() != "--smoke")
         .collect();
+    for prefix in &wanted {
+        if !all_groups().any(|group| group.starts_with(prefix.as_str())) {
+            let known: String = Vec::from_iter(all_groups()).join(", ");
+            return Err(format!("`{prefix}` matches none of this build's groups: {known}").into());
+        }
+    }
     let is_wanted = |group: &str| {
         wanted.is_empty()
             || wanted

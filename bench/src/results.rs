@@ -76,6 +76,7 @@ impl Run {
         })?;
         fs::create_dir_all(folder())?;
         fs::write(folder().join(format!("{file}.json")), text + "\n")?;
+        println!("saved bench/results/{file}.json");
         Ok(())
     }
 }

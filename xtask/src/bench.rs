@@ -61,9 +61,7 @@ pub(crate) fn run(arguments: &[&str]) -> Outcome {
     if wants(PEERS) {
         command.env(peers::VARIABLE, peers::build()?);
     }
-    // The benchmark phase `combined` compares relaybus only with `riverqueue`, so it needs no other library.
-    let only_combined = std::env::var("RELAYBUS_BENCH_PHASES").is_ok_and(|list| list == "combined");
-    if wants("postgres-fleet") || wants(HEADLINE) && only_combined {
+    if wants("postgres-fleet") || wants(HEADLINE) && may_select("CONTENDERS", &["riverqueue"]) {
         command.env(peers::VARIABLE, peers::build_crates(&["riverqueue"])?);
     }
     if wants("postgres-sustained") {
@@ -72,11 +70,20 @@ pub(crate) fn run(arguments: &[&str]) -> Outcome {
             peers::build_crates(&peers::SUSTAINED_CRATES)?,
         );
     }
-    if wants(HEADLINE) && !only_combined {
-        command.env(
-            peers::VARIABLE,
-            peers::build_crates(&peers::HEADLINE_CRATES)?,
-        );
+    if wants(HEADLINE)
+        && may_select("CONTENDERS", &["obix"])
+        && may_select("PHASES", &["publish", "handle"])
+    {
+        command.env(peers::VARIABLE, peers::build_crates(&["obix"])?);
+    }
+    if wants(HEADLINE)
+        && may_select("CONTENDERS", &["client-"])
+        && may_select("PHASES", &["handle"])
+        && may_select(
+            "SCENARIOS",
+            &["unique-keys-latency", "unique-keys-round-trips"],
+        )
+    {
         postgres::install_client_library()?;
         command.args(["--features", "clients"]);
     }
@@ -94,6 +101,13 @@ pub(crate) fn run(arguments: &[&str]) -> Outcome {
     } else {
         Err(format!("the benchmarks ended with {status}").into())
     }
+}
+
+/// Whether the headline filter `RELAYBUS_BENCH_<filter>` is unset or mentions one of `names`. A library that the filters
+/// leave out is not built.
+fn may_select(filter: &str, names: &[&str]) -> bool {
+    let list: String = std::env::var(format!("RELAYBUS_BENCH_{filter}")).unwrap_or_default();
+    list.is_empty() || names.iter().any(|&name| list.contains(name))
 }
 
 /// Runs the benchmarks briefly, to check that they still work.

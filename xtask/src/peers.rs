@@ -13,8 +13,6 @@ pub(crate) const VARIABLE: &str = "RELAYBUS_BENCH_PEERS";
 
 /// The Rust job queues that relaybus is compared with.
 const CRATES: [&str; 3] = ["riverqueue", "graphile-worker-rs", "apalis"];
-/// The libraries that the `postgres-headline` benchmark compares relaybus with.
-pub(crate) const HEADLINE_CRATES: [&str; 2] = ["riverqueue", "obix"];
 /// The libraries that the `postgres-sustained` benchmark compares relaybus with.
 pub(crate) const SUSTAINED_CRATES: [&str; 2] = ["riverqueue", "awa"];
 

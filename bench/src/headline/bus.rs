@@ -1,14 +1,16 @@
 //! The parts of the relaybus contenders that are the same on every store.
 
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use relaybus::observe::{ClaimFinished, Interest, Observer};
 use relaybus::store::{EventStore, Statistics};
 use relaybus::{BoxError, Event, EventBatch, RelayBus};
 use serde::{Deserialize, Serialize};
 
-use super::Cell;
 use super::drain::{self, TotalsReader};
 use super::order::Order;
+use super::{Cell, Scenario, arrivals};
 use crate::effort::{Effort, Watch};
 
 /// How long deliveries may remain in the store after all their effects are visible.
@@ -30,23 +32,44 @@ pub(crate) enum HandlerForm {
 #[derive(Debug, Deserialize, Event, Serialize)]
 #[event("bench.order.placed.v1", key = key)]
 pub(crate) struct OrderPlaced {
-    key: String,
+    key: Option<String>,
     pub(crate) order: Order,
 }
 
 impl From<Order> for OrderPlaced {
     fn from(order: Order) -> Self {
         Self {
-            key: order.customer.clone(),
+            key: Some(order.customer.clone()),
             order,
         }
     }
 }
 
+/// An observer that passes each claim to [`arrivals::record_claim`].
+pub(crate) fn claim_counter() -> Arc<dyn Observer> {
+    Arc::new(ClaimCounter)
+}
+
+struct ClaimCounter;
+
+impl Observer for ClaimCounter {
+    fn interest(&self) -> Interest {
+        Interest::CLAIM
+    }
+
+    fn claim_finished(&self, _: &ClaimFinished<'_>) {
+        arrivals::record_claim();
+    }
+}
+
 /// Publishes the cell's backlog in bulk.
 pub(crate) async fn fill<S: EventStore>(bus: &RelayBus<S>, cell: Cell) -> Result<(), BoxError> {
+    let event = |order: Order| match cell.scenario {
+        Scenario::NoKeys => OrderPlaced { key: None, order },
+        _ => OrderPlaced::from(order),
+    };
     for orders in Order::batches(cell.events, cell.keys()) {
-        let events: EventBatch = orders.into_iter().map(OrderPlaced::from).collect();
+        let events: EventBatch = orders.into_iter().map(event).collect();
         bus.publish_all_detached(events).await?;
     }
     Ok(())

@@ -55,7 +55,9 @@ pub(crate) async fn wait(
 /// Fails unless each customer's sum and count show that every event took effect exactly once. Call it
 /// after the workers have stopped.
 pub(crate) async fn verify(reader: &mut impl TotalsReader, cell: Cell) -> Result<(), BoxError> {
-    let orders: Vec<Order> = Order::batches(cell.events, cell.keys()).flatten().collect();
+    let orders: Vec<Order> = Order::batches(cell.all_events(), cell.keys())
+        .flatten()
+        .collect();
     let mut rows: BTreeMap<String, Total> = reader.rows().await?;
     for (customer, expected) in totals(&orders) {
         let found: Total = rows.remove(customer).unwrap_or_default();

@@ -26,7 +26,10 @@ impl Link {
             | Scenario::Unanalyzed
             | Scenario::ThousandKeys
             | Scenario::HotKey
-            | Scenario::Steady
+            | Scenario::NoKeys
+            | Scenario::PerSecond(_)
+            | Scenario::ThreeWorkers
+            | Scenario::PgBouncer
             | Scenario::Webhooks => {
                 return Ok(Self {
                     url: url.to_owned(),

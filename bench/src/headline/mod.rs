@@ -4,6 +4,8 @@
 //! A *cell* is one contender in one scenario and one phase. This module runs the cells of a database in
 //! interleaved rounds and computes their medians and ratios.
 
+#[path = "../../peers/arrivals.rs"]
+pub(crate) mod arrivals;
 pub(crate) mod bus;
 pub(crate) mod drain;
 #[cfg(any(feature = "mongodb", feature = "postgres"))]
@@ -12,6 +14,7 @@ pub(crate) mod link;
 pub(crate) mod mongodb;
 #[path = "../../peers/order.rs"]
 pub(crate) mod order;
+pub(crate) mod ordinary;
 #[path = "../../peers/publishers.rs"]
 mod publishers;
 pub(crate) mod settings;
@@ -26,13 +29,17 @@ use crate::effort::{Effort, Watch, rate_and_cpu, speedups};
 use crate::figures::{Figure, Outcome, alternating};
 use drain::TotalsReader;
 use publishers::Traffic;
-use settings::Settings;
+use settings::{Names, Settings};
 
 /// The number of events per transaction in the hand-written relays.
 pub(crate) const RELAY_BATCH: usize = 100;
+/// The events per worker before an ordinary measurement. PostgreSQL plans a prepared statement anew for its first five
+/// executions, on each of a pool's 16 connections.
+const WARM_UP_EVENTS: usize = 200;
 /// The contenders that the others are compared with.
 const BASELINES: &[&str] = &[
     "riverqueue",
+    "riverqueue-defaults",
     "obix",
     "hand-written",
     "hand-written-locked",
@@ -41,22 +48,28 @@ const BASELINES: &[&str] = &[
 /// The same for the contenders whose names start with `client-`.
 const CLIENT_BASELINES: &[&str] = &["relaybus"];
 /// The names of the scenarios, in the order in which they run.
-const SCENARIOS: [(Scenario, &str); 9] = [
+const SCENARIOS: [(Scenario, &str); 14] = [
     (Scenario::Unique, "unique-keys"),
     (Scenario::Unanalyzed, "unique-keys-unanalyzed"),
     (Scenario::UniqueLatency, "unique-keys-latency"),
+    (Scenario::NoKeys, "no-keys"),
     (Scenario::ThousandKeys, "1000-keys"),
     (Scenario::HotKey, "hot-key"),
     (Scenario::HotKeyLatency, "hot-key-latency"),
     (Scenario::RoundTrips, "unique-keys-round-trips"),
-    (Scenario::Steady, "steady"),
     (Scenario::Webhooks, "webhooks"),
+    (Scenario::PerSecond(2), "2-per-second"),
+    (Scenario::PerSecond(20), "20-per-second"),
+    (Scenario::PerSecond(200), "200-per-second"),
+    (Scenario::ThreeWorkers, "three-workers"),
+    (Scenario::PgBouncer, "pgbouncer"),
 ];
 /// The names of the phases, in the order in which they run.
-const PHASES: [(Phase, &str); 3] = [
+const PHASES: [(Phase, &str); 4] = [
     (Phase::Publish, "publish"),
     (Phase::Handle, "handle"),
     (Phase::Combined, "combined"),
+    (Phase::Ordinary, "ordinary"),
 ];
 
 /// The conditions of a measurement.
@@ -68,6 +81,8 @@ pub(crate) enum Scenario {
     Unanalyzed,
     /// Each event has its own ordering key, and a proxy adds 1 ms to each round trip.
     UniqueLatency,
+    /// Like `Unique`, but the events of the backlog have no ordering key.
+    NoKeys,
     /// The events cycle through 1,000 ordering keys, and the connection is direct.
     ThousandKeys,
     /// All events have the same ordering key, and the connection is direct.
@@ -77,10 +92,14 @@ pub(crate) enum Scenario {
     /// Each event has its own ordering key, and a proxy counts round trips without a delay. This scenario
     /// runs only in the first round.
     RoundTrips,
-    /// Like `Unique`, at 200 events per second.
-    Steady,
     /// Like `Unique`, but each published event also carries a GitHub webhook.
     Webhooks,
+    /// Like `Unique`, with random arrivals at this rate.
+    PerSecond(u32),
+    /// Like `PerSecond(20)`, with three workers. Each has two more handlers, which receive no events.
+    ThreeWorkers,
+    /// Like `PerSecond(20)`, through PgBouncer in transaction mode.
+    PgBouncer,
 }
 
 /// The part of the workload that is timed.
@@ -90,6 +109,8 @@ pub(crate) enum Phase {
     Handle,
     /// Publishers and handlers run at the same time.
     Combined,
+    /// The same, but the events arrive at random, far below full load.
+    Ordinary,
 }
 
 /// An implementation of the workload, with the default number of events for each scenario that it runs.
@@ -100,6 +121,7 @@ pub(crate) struct Contender<K: 'static> {
     pub(crate) publish: &'static [(Scenario, usize)],
     pub(crate) handle: &'static [(Scenario, usize)],
     pub(crate) combined: &'static [(Scenario, usize)],
+    pub(crate) ordinary: &'static [(Scenario, usize)],
 }
 
 /// What one measurement does.
@@ -111,15 +133,18 @@ pub(crate) struct Cell {
 }
 
 impl Cell {
-    /// The number of ordering keys.
+    /// The number of customers, which are the ordering keys.
     pub(crate) fn keys(self) -> usize {
         match self.scenario {
             Scenario::Unique
             | Scenario::Unanalyzed
             | Scenario::UniqueLatency
             | Scenario::RoundTrips
-            | Scenario::Steady
-            | Scenario::Webhooks => self.events,
+            | Scenario::NoKeys
+            | Scenario::Webhooks
+            | Scenario::PerSecond(_)
+            | Scenario::ThreeWorkers
+            | Scenario::PgBouncer => self.all_events(),
             Scenario::ThousandKeys => 1_000,
             Scenario::HotKey | Scenario::HotKeyLatency => 1,
         }
@@ -127,9 +152,49 @@ impl Cell {
 
     pub(crate) fn traffic(self) -> Traffic {
         match self.scenario {
-            Scenario::Steady => Traffic::Steady,
             Scenario::Webhooks => Traffic::Webhooks,
             _ => Traffic::Orders,
+        }
+    }
+
+    /// The number of events, including those of the warm-up.
+    fn all_events(self) -> usize {
+        self.warm_up_events() + self.events
+    }
+
+    fn warm_up_events(self) -> usize {
+        match self.phase {
+            Phase::Ordinary => WARM_UP_EVENTS * self.workers(),
+            _ => 0,
+        }
+    }
+
+    pub(crate) fn workers(self) -> usize {
+        match self.scenario {
+            Scenario::ThreeWorkers => 3,
+            _ => 1,
+        }
+    }
+
+    /// The rate of arrivals in the ordinary phase.
+    fn per_second(self) -> u32 {
+        match self.scenario {
+            Scenario::PerSecond(rate) => rate,
+            _ => 20,
+        }
+    }
+
+    /// The result for this total of the database's CPU time.
+    pub(crate) fn database_cpu(self, microseconds: f64) -> Figure {
+        Figure::new("database CPU time", microseconds / self.events as f64, "us")
+    }
+
+    /// The result for this total of claims. At full load, a count per event would be too small to print.
+    fn claims(self, count: usize) -> Figure {
+        let per_event: f64 = count as f64 / self.events as f64;
+        match self.phase {
+            Phase::Ordinary => Figure::new("claims", per_event, "per event"),
+            _ => Figure::new("claims", per_event * 1e3, "per 1,000 events"),
         }
     }
 }
@@ -137,6 +202,7 @@ impl Cell {
 /// The result of one cell in one round.
 #[derive(Debug)]
 pub(crate) struct Measurement {
+    /// Its CPU time is the database's in the ordinary phase, and otherwise the whole machine's.
     pub(crate) effort: Effort,
     /// The number of round trips, if the connections went through a proxy.
     pub(crate) round_trips: Option<u64>,
@@ -190,9 +256,7 @@ pub(crate) async fn compare<K: Copy>(
     mut measure: impl AsyncFnMut(K, Cell) -> Result<Measurement, BoxError>,
 ) -> Outcome {
     let mut all: Vec<Series<K>> = select(contenders, settings);
-    if all.is_empty() {
-        println!("no cell of this group matches the `RELAYBUS_BENCH_*` filters");
-    }
+    settings.check_filters(&Vec::from_iter(all.iter().map(|series| series.names)))?;
     for (variable, value) in &settings.overrides {
         println!("`{variable}` is {value}, so this run does not save its results");
     }
@@ -202,9 +266,16 @@ pub(crate) async fn compare<K: Copy>(
                 continue;
             }
             let name: String = series.name();
-            let measured: Measurement = measure(series.kind, series.cell)
+            arrivals::take_observed();
+            let mut measured: Measurement = measure(series.kind, series.cell)
                 .await
                 .map_err(|error| format!("{name}: {error}"))?;
+            if series.names.contender.starts_with("relaybus")
+                && matches!(series.cell.phase, Phase::Handle | Phase::Combined)
+            {
+                let claims: usize = arrivals::take_observed().claims;
+                measured.details.push(series.cell.claims(claims));
+            }
             println!(
                 "round {}, {name}: {} events in {:.2} s",
                 round + 1,
@@ -226,18 +297,23 @@ fn select<K: Copy>(contenders: &[&Contender<K>], settings: &Settings) -> Vec<Ser
                     Phase::Publish => contender.publish,
                     Phase::Handle => contender.handle,
                     Phase::Combined => contender.combined,
+                    Phase::Ordinary => contender.ordinary,
+                };
+                let names = Names {
+                    contender: contender.name,
+                    scenario: scenario_name,
+                    phase: phase_name,
                 };
                 if let Some(&(_, default)) = defaults.iter().find(|entry| entry.0 == scenario)
-                    && settings.selects(contender.name, scenario_name, phase_name)
+                    && settings.selects(names)
                 {
                     selected.push(Series {
-                        column: format!("{scenario_name}, {phase_name}"),
-                        contender: contender.name,
+                        names,
                         kind: contender.kind,
                         cell: Cell {
                             scenario,
                             phase,
-                            events: settings.events(default),
+                            events: settings.events(phase, default),
                         },
                         rounds: Vec::new(),
                     });
@@ -250,9 +326,7 @@ fn select<K: Copy>(contenders: &[&Contender<K>], settings: &Settings) -> Vec<Ser
 
 /// A cell and its measurements.
 struct Series<K> {
-    /// The names of the scenario and the phase. Only cells of the same column are compared.
-    column: String,
-    contender: &'static str,
+    names: Names,
     kind: K,
     cell: Cell,
     rounds: Vec<Measurement>,
@@ -260,7 +334,8 @@ struct Series<K> {
 
 impl<K> Series<K> {
     fn name(&self) -> String {
-        format!("{}: {}", self.column, self.contender)
+        let names: Names = self.names;
+        format!("{}, {}: {}", names.scenario, names.phase, names.contender)
     }
 
     fn figures(&self, all: &[Self]) -> Vec<Figure> {
@@ -273,32 +348,46 @@ impl<K> Series<K> {
             );
         }
         let efforts = self.efforts();
-        let mut figures = Vec::from(rate_and_cpu(&name, &efforts));
-        let reads = efforts.iter().map(|round| round.reads);
-        figures.push(Figure::median(
-            &format!("{name}, read calls of this process"),
-            reads,
-            "per event",
-        ));
+        let is_ordinary: bool = self.cell.phase == Phase::Ordinary;
+        let mut figures: Vec<Figure> = Vec::new();
+        if !is_ordinary {
+            figures.extend(rate_and_cpu(&name, &efforts));
+            let reads = efforts.iter().map(|round| round.reads);
+            figures.push(Figure::median(
+                &format!("{name}, read calls of this process"),
+                reads,
+                "per event",
+            ));
+        }
         let details = self.rounds.iter().take(1).flat_map(|round| &round.details);
         for (index, detail) in details.enumerate() {
             let values = self.rounds.iter().map(|round| round.details[index].value);
             let name = format!("{name}, {}", detail.name);
             figures.push(Figure::median(&name, values, detail.unit));
         }
-        let is_client: bool = self.contender.starts_with("client-");
+        let is_client: bool = self.names.contender.starts_with("client-");
         let baselines: &[&str] = if is_client {
             CLIENT_BASELINES
         } else {
             BASELINES
         };
         for other in all {
-            if other.column == self.column
-                && other.contender != self.contender
-                && baselines.contains(&other.contender)
+            if other.cell.scenario == self.cell.scenario
+                && other.cell.phase == self.cell.phase
+                && other.names.contender != self.names.contender
+                && baselines.contains(&other.names.contender)
             {
-                let name = format!("{name} / {}", other.contender);
-                figures.extend(speedups(&name, &efforts, &other.efforts()));
+                let name = format!("{name} / {}", other.names.contender);
+                let baseline: Vec<Effort> = other.efforts();
+                if is_ordinary {
+                    figures.push(Figure::ratio(
+                        &format!("{name}, database CPU time"),
+                        efforts.iter().map(|round| round.cpu),
+                        baseline.iter().map(|round| round.cpu),
+                    ));
+                } else {
+                    figures.extend(speedups(&name, &efforts, &baseline));
+                }
             }
         }
         figures

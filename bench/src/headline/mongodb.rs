@@ -12,7 +12,7 @@ use relaybus::{BoxError, RelayBus, State, consumer, handlers};
 use relaybus_stores::mongodb::{MongoOptions, MongoStore};
 use serde::{Deserialize, Serialize};
 
-use super::Scenario::{HotKey, RoundTrips, Unique, UniqueLatency};
+use super::Scenario::{HotKey, PerSecond, RoundTrips, Unique, UniqueLatency};
 use super::bus::{self, HandlerForm, OrderPlaced};
 use super::drain::{self, TotalsReader};
 use super::link::Link;
@@ -20,7 +20,8 @@ use super::order::{Order, Total};
 use super::settings::Settings;
 use super::tuning::RELAY_POLL;
 use super::{
-    Cell, Contender, Measurement, Phase, RELAY_BATCH, compare, time_effects, time_publishers,
+    Cell, Contender, Measurement, Phase, RELAY_BATCH, arrivals, compare, ordinary, time_effects,
+    time_publishers,
 };
 use crate::figures::Outcome;
 use crate::runtime::runtime;
@@ -60,6 +61,7 @@ const CONTENDERS: &[&Contender<Kind>] = &[
             (RoundTrips, 600),
         ],
         combined: &[(Unique, 1_000)],
+        ordinary: &[(PerSecond(20), 100)],
     },
     &Contender {
         name: "hand-written-single",
@@ -75,6 +77,7 @@ const CONTENDERS: &[&Contender<Kind>] = &[
             (RoundTrips, 600),
         ],
         combined: &[(Unique, 1_000)],
+        ordinary: &[],
     },
     &Contender {
         name: "hand-written-locked",
@@ -82,6 +85,7 @@ const CONTENDERS: &[&Contender<Kind>] = &[
         publish: &[(HotKey, 600)],
         handle: &[],
         combined: &[],
+        ordinary: &[],
     },
     &Contender {
         name: "hand-written",
@@ -97,6 +101,7 @@ const CONTENDERS: &[&Contender<Kind>] = &[
             (RoundTrips, 1_000),
         ],
         combined: &[],
+        ordinary: &[(PerSecond(20), 100)],
     },
     &Contender {
         name: "relaybus-shared",
@@ -104,6 +109,7 @@ const CONTENDERS: &[&Contender<Kind>] = &[
         publish: &[],
         handle: &[(Unique, 2_000), (HotKey, 1_500), (RoundTrips, 1_000)],
         combined: &[],
+        ordinary: &[],
     },
     &Contender {
         name: "relaybus-batch",
@@ -111,6 +117,7 @@ const CONTENDERS: &[&Contender<Kind>] = &[
         publish: &[],
         handle: &[(Unique, 4_000), (HotKey, 4_000), (RoundTrips, 2_000)],
         combined: &[],
+        ordinary: &[],
     },
 ];
 
@@ -164,6 +171,17 @@ async fn connect(url: &str) -> Result<Database, BoxError> {
     Ok(Client::with_options(options)?.database(DATABASE))
 }
 
+/// The id of the server's process, which must run on this machine.
+async fn server_process(database: &Database) -> Result<u32, BoxError> {
+    let status: Document = database.run_command(doc! { "serverStatus": 1 }).await?;
+    let process: u32 = u32::try_from(status.get_i64("pid")?)?;
+    let name = std::fs::read_to_string(format!("/proc/{process}/comm")).unwrap_or_default();
+    if !name.starts_with("mongod") {
+        return Err("cannot read the CPU time of a server that is not a local `mongod`".into());
+    }
+    Ok(process)
+}
+
 async fn measure(
     url: &str,
     direct: &mut Database,
@@ -202,7 +220,9 @@ async fn relaybus(
         .database(DATABASE)
         .with_client(database.client().clone())?;
     store.setup().await?;
-    let builder = RelayBus::builder(store.clone()).provide(database.clone());
+    let builder = RelayBus::builder(store.clone())
+        .provide(database.clone())
+        .observer(bus::claim_counter());
     let bus: RelayBus<MongoStore> = match form {
         HandlerForm::Single => builder.handlers(handlers![add_single]),
         HandlerForm::Shared => builder.handlers(handlers![add_shared]),
@@ -215,6 +235,13 @@ async fn relaybus(
         let effort = time_publishers(cell, publish).await?;
         store.close().await?;
         return Ok(Measurement::new(effort, None));
+    }
+    if cell.phase == Phase::Ordinary {
+        let server: u32 = server_process(reader).await?;
+        bus.start().await?;
+        let measured = ordinary::measure_process(cell, server, publish).await?;
+        bus::finish(&bus).await?;
+        return Ok(measured);
     }
     let effort = if cell.phase == Phase::Combined {
         bus.start().await?;
@@ -324,10 +351,15 @@ async fn hand_written(
     let relays: usize = relays.min(cell.keys());
     let tasks = (0..relays).map(|number| {
         let filter: Document = doc! { "_id": { "$mod": [relays as i64, number as i64] } };
-        let events: usize = (number..cell.events).step_by(relays).len();
+        let events: usize = (number..cell.all_events()).step_by(relays).len();
         let task = relay(database.clone(), filter, events, per_transaction);
         async move { tokio::spawn(task).await? }
     });
+    if cell.phase == Phase::Ordinary {
+        let timed = ordinary::measure_process(cell, server_process(reader).await?, publish);
+        let (measured, _) = tokio::try_join!(timed, try_join_all(tasks))?;
+        return Ok(measured);
+    }
     let timed = time_effects(cell, reader, publish);
     let (effort, _) = tokio::try_join!(timed, try_join_all(tasks))?;
     Ok(Measurement::new(effort, link.take_round_trips()))
@@ -360,6 +392,7 @@ async fn relay(
             .sort(doc! { "_id": 1 })
             .limit(RELAY_BATCH as i64);
         let entries: Vec<OutboxEntry> = oldest.await?.try_collect().await?;
+        arrivals::record_claim();
         if entries.is_empty() {
             tokio::time::sleep(RELAY_POLL.duration()?).await;
         }
@@ -451,6 +484,7 @@ async fn add_one(
         .upsert(true)
         .session(session)
         .await?;
+    arrivals::record_handled(order);
     Ok(())
 }
 

@@ -11,15 +11,16 @@ use sqlx::sqlite::{SqliteConnectOptions, SqliteJournalMode, SqlitePoolOptions, S
 use sqlx::{ConnectOptions as _, Connection as _, Executor as _, SqliteConnection, SqlitePool};
 use tempfile::TempDir;
 
-use super::Scenario::{HotKey, Unique};
+use super::Scenario::{HotKey, PerSecond, Unique};
 use super::bus::{self, HandlerForm, OrderPlaced};
 use super::drain::{self, TotalsReader};
 use super::order::{Order, Total, totals};
 use super::settings::Settings;
+use super::tuning::RELAY_POLL;
 use super::{
-    Cell, Contender, Measurement, Phase, RELAY_BATCH, compare, time_effects, time_publishers,
+    Cell, Contender, Measurement, Phase, RELAY_BATCH, arrivals, compare, ordinary, time_effects,
+    time_publishers,
 };
-use crate::effort::Effort;
 use crate::figures::Outcome;
 use crate::runtime::runtime;
 
@@ -43,6 +44,7 @@ const CONTENDERS: &[&Contender<Kind>] = &[
         publish: &[],
         handle: &[(Unique, 20_000), (HotKey, 20_000)],
         combined: &[(Unique, 4_000)],
+        ordinary: &[],
     },
     &Contender {
         name: "relaybus",
@@ -50,6 +52,7 @@ const CONTENDERS: &[&Contender<Kind>] = &[
         publish: &[(Unique, 20_000)],
         handle: &[(Unique, 20_000), (HotKey, 20_000)],
         combined: &[(Unique, 4_000)],
+        ordinary: &[(PerSecond(20), 120)],
     },
     &Contender {
         name: "hand-written",
@@ -57,6 +60,7 @@ const CONTENDERS: &[&Contender<Kind>] = &[
         publish: &[(Unique, 20_000)],
         handle: &[(Unique, 20_000), (HotKey, 25_000)],
         combined: &[],
+        ordinary: &[(PerSecond(20), 120)],
     },
     &Contender {
         name: "relaybus-shared",
@@ -64,6 +68,7 @@ const CONTENDERS: &[&Contender<Kind>] = &[
         publish: &[],
         handle: &[(Unique, 15_000), (HotKey, 15_000)],
         combined: &[],
+        ordinary: &[],
     },
     &Contender {
         name: "relaybus-batch",
@@ -71,6 +76,7 @@ const CONTENDERS: &[&Contender<Kind>] = &[
         publish: &[],
         handle: &[(Unique, 20_000), (HotKey, 30_000)],
         combined: &[],
+        ordinary: &[],
     },
 ];
 
@@ -84,13 +90,13 @@ async fn measure(kind: Kind, cell: Cell) -> Result<Measurement, BoxError> {
     let path: PathBuf = folder.path().join("headline.db");
     let mut reader: SqliteConnection = options(&path).connect().await?;
     reader.execute(TABLES).await?;
-    let effort = match kind {
+    let measured: Measurement = match kind {
         Kind::Relaybus(form) => {
             // Beside this connection, the worker would take breaks for it.
             reader.close().await?;
-            let effort = relaybus(&path, form, cell).await?;
+            let measured = relaybus(&path, form, cell).await?;
             reader = options(&path).connect().await?;
-            effort
+            measured
         }
         Kind::HandWritten(batch) => hand_written(&path, batch, &mut reader, cell).await?,
     };
@@ -98,7 +104,7 @@ async fn measure(kind: Kind, cell: Cell) -> Result<Measurement, BoxError> {
         drain::verify(&mut reader, cell).await?;
     }
     reader.close().await?;
-    Ok(Measurement::new(effort, None))
+    Ok(measured)
 }
 
 fn options(path: &Path) -> SqliteConnectOptions {
@@ -110,10 +116,10 @@ fn options(path: &Path) -> SqliteConnectOptions {
         .disable_statement_logging()
 }
 
-async fn relaybus(path: &Path, form: HandlerForm, cell: Cell) -> Result<Effort, BoxError> {
+async fn relaybus(path: &Path, form: HandlerForm, cell: Cell) -> Result<Measurement, BoxError> {
     let store: SqliteStore = SqliteStore::open(path).await?;
     store.setup().await?;
-    let builder = RelayBus::builder(store.clone());
+    let builder = RelayBus::builder(store.clone()).observer(bus::claim_counter());
     let bus: RelayBus<SqliteStore> = match form {
         HandlerForm::Single => builder.handlers(handlers![add_single]),
         HandlerForm::Shared => builder.handlers(handlers![add_shared]),
@@ -125,7 +131,13 @@ async fn relaybus(path: &Path, form: HandlerForm, cell: Cell) -> Result<Effort, 
     if cell.phase == Phase::Publish {
         let effort = time_publishers(cell, publish).await?;
         store.close().await?;
-        return Ok(effort);
+        return Ok(Measurement::new(effort, None));
+    }
+    if cell.phase == Phase::Ordinary {
+        bus.start().await?;
+        let measured = ordinary::measure_process(cell, std::process::id(), publish).await?;
+        bus::finish(&bus).await?;
+        return Ok(measured);
     }
     let effort = if cell.phase == Phase::Combined {
         bus.start().await?;
@@ -135,7 +147,7 @@ async fn relaybus(path: &Path, form: HandlerForm, cell: Cell) -> Result<Effort, 
         bus::drain(&bus, &mut *store.reader().await?, cell).await?
     };
     bus::finish(&bus).await?;
-    Ok(effort)
+    Ok(Measurement::new(effort, None))
 }
 
 async fn publish(bus: RelayBus<SqliteStore>, order: Order) -> Result<(), BoxError> {
@@ -168,7 +180,7 @@ async fn hand_written(
     batch: usize,
     reader: &mut SqliteConnection,
     cell: Cell,
-) -> Result<Effort, BoxError> {
+) -> Result<Measurement, BoxError> {
     // SQLite has one writer, so queueing for one connection is faster than competing for the lock.
     let pool: SqlitePool = SqlitePoolOptions::new()
         .max_connections(1)
@@ -180,7 +192,7 @@ async fn hand_written(
     if cell.phase == Phase::Publish {
         let effort = time_publishers(cell, publish).await?;
         pool.close().await;
-        return Ok(effort);
+        return Ok(Measurement::new(effort, None));
     }
     if cell.phase == Phase::Handle {
         for orders in Order::batches(cell.events, cell.keys()) {
@@ -190,10 +202,16 @@ async fn hand_written(
                 .await?;
         }
     }
-    let relay = async { tokio::spawn(relay(pool.clone(), batch, cell.events)).await? };
+    let relay = async { tokio::spawn(relay(pool.clone(), batch, cell)).await? };
+    if cell.phase == Phase::Ordinary {
+        let timed = ordinary::measure_process(cell, std::process::id(), publish);
+        let (measured, ()) = tokio::try_join!(timed, relay)?;
+        pool.close().await;
+        return Ok(measured);
+    }
     let (effort, ()) = tokio::try_join!(time_effects(cell, reader, publish), relay)?;
     pool.close().await;
-    Ok(effort)
+    Ok(Measurement::new(effort, None))
 }
 
 async fn publish_by_hand(pool: SqlitePool, order: Order) -> Result<(), BoxError> {
@@ -206,10 +224,14 @@ async fn publish_by_hand(pool: SqlitePool, order: Order) -> Result<(), BoxError>
     Ok(tx.commit().await?)
 }
 
-/// Handles the `remaining` events in transactions of `batch`. Whenever the outbox is empty, the relay queues
-/// for the connection behind the publishers.
-async fn relay(pool: SqlitePool, batch: usize, mut remaining: usize) -> Result<(), BoxError> {
+/// Handles the cell's events in transactions of `batch`. Whenever the outbox is empty, the relay queues
+/// for the connection behind the publishers. In the ordinary phase it sleeps first, because it would otherwise spin.
+async fn relay(pool: SqlitePool, batch: usize, cell: Cell) -> Result<(), BoxError> {
+    let mut remaining: usize = cell.all_events();
     while remaining > 0 {
+        if cell.phase == Phase::Ordinary {
+            tokio::time::sleep(RELAY_POLL.duration()?).await;
+        }
         let mut connection = pool.acquire().await?;
         remaining -= empty_outbox(&mut connection, batch).await?;
     }
@@ -227,6 +249,7 @@ async fn empty_outbox(connection: &mut SqliteConnection, batch: usize) -> Result
                 .bind(batch as i64)
                 .fetch_all(&mut *tx)
                 .await?;
+        arrivals::record_claim();
         let Some(&(last, _)) = rows.last() else {
             tx.commit().await?;
             return Ok(handled);
@@ -263,6 +286,7 @@ async fn add_one(order: &Order, tx: &mut SqliteConnection) -> Result<(), sqlx::E
     .bind(order.amount)
     .execute(tx)
     .await?;
+    arrivals::record_handled(order);
     Ok(())
 }
 

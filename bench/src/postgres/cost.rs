@@ -67,7 +67,7 @@ impl Meter {
 
 /// Processor time of the server so far, in microseconds: of its living processes, and of those that
 /// it has waited for.
-fn server(postmaster: u32) -> f64 {
+pub(crate) fn server(postmaster: u32) -> f64 {
     let processes = fs::read_dir("/proc").into_iter().flatten().flatten();
     let of = |process: &str| -> Option<f64> {
         let stat = fs::read_to_string(format!("/proc/{process}/stat")).ok()?;

@@ -1,7 +1,8 @@
-//! The group `postgres-instructions`: the server's instructions for a publish and a completion, counted by callgrind.
+//! The group `postgres-instructions`: the server's instructions for a publish, a claim and a completion, counted by
+//! callgrind.
 //!
-//! A server process writes a profile before it parses a message and before it runs a `COMMIT`. Each profile counts the
-//! instructions since the previous one.
+//! A server process writes a profile before it parses a message, before it runs a `COMMIT`, and before it reports that
+//! it is ready for the next query. Each profile counts the instructions since the previous one.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -17,20 +18,24 @@ use sqlx::{Executor, PgConnection};
 use super::headline::statements::insert_order;
 use super::report::{Goal, Report};
 use crate::figures::median;
+use crate::headline::arrivals::{Arrivals, record_handled};
 use crate::headline::bus::OrderPlaced;
 use crate::headline::order::Order;
 
 const CALLGRIND: &str = "valgrind --quiet --vgdb=no --tool=callgrind --dump-line=no \
-    --dump-before=pg_parse_query --dump-before=EndTransactionBlock";
+    --dump-before=pg_parse_query --dump-before=EndTransactionBlock --dump-before=ReadyForQuery";
 const SETTINGS: &str = "fsync = off\nautovacuum = off\n";
 const RESET: &str = "DROP SCHEMA public CASCADE; CREATE SCHEMA public; \
     CREATE TABLE orders (id bigint PRIMARY KEY, customer text NOT NULL, amount bigint NOT NULL)";
 const PUBLISHES: usize = 100;
+const CLAIMS: usize = 20;
 const COMPLETIONS: usize = 20;
 const BATCH: usize = 100;
 
 #[consumer(OrderPlaced, id = "instructions.single", transactional)]
-async fn single(_: &OrderPlaced, _tx: &mut PgConnection) {}
+async fn single(event: &OrderPlaced, _tx: &mut PgConnection) {
+    record_handled(&event.order);
+}
 
 #[consumer(OrderPlaced, id = "instructions.batch", transactional, batch = 100)]
 async fn batch(_: &[OrderPlaced], _tx: &mut PgConnection) {}
@@ -56,6 +61,8 @@ pub(super) async fn run() -> Result<Report, BoxError> {
             );
         }
     }
+    let count: f64 = claim(url, profiles).await?;
+    report.figure("claim one", count, "instructions", Goal::None);
     Ok(report)
 }
 
@@ -138,13 +145,43 @@ async fn complete(url: &str, profiles: &Path, size: usize, by_id: bool) -> Resul
     Ok(median(counts.collect()) / size as f64)
 }
 
+/// The instructions of the statement with which a running worker that has caught up claims one keyed event. This is the
+/// lowest count, because the first claims fill the caches, and on so slow a server, many others are part of a sweep.
+async fn claim(url: &str, profiles: &Path) -> Result<f64, BoxError> {
+    let store: PostgresStore = empty_store(url, WakeUpMode::Notify).await?;
+    let builder = RelayBus::builder(store).setup_store(false).reports(false);
+    let bus: RelayBus<PostgresStore> = builder.handlers(handlers![single]).build()?;
+    bus.start().await?;
+    take_profiles(profiles)?;
+    // Each event is handled before the next one arrives.
+    for first in 0..CLAIMS {
+        let one = Arrivals {
+            first,
+            events: 1,
+            per_second: 4,
+        };
+        one.run(|order: Order| publish_detached(bus.clone(), order))
+            .await?;
+    }
+    bus.stop().await?;
+    // Only a claim that finds an event both returns a payload and updates a row, which is the session's.
+    let mut all: Vec<String> = take_profiles(profiles)?;
+    all.retain(|text| text.contains(" json_send") && text.contains(" heap_update"));
+    if all.len() != CLAIMS {
+        return Err(format!("found {} claims instead of {CLAIMS}", all.len()).into());
+    }
+    let counts = all.iter().map(|text| field(text, "totals"));
+    Ok(counts.fold(f64::INFINITY, f64::min))
+}
+
+async fn publish_detached(bus: RelayBus<PostgresStore>, order: Order) -> Result<(), BoxError> {
+    bus.publish_detached(OrderPlaced::from(order)).await?;
+    Ok(())
+}
+
 /// A bus on new tables, which runs one handler call at a time, with `size` events.
 async fn open(url: &str, size: usize) -> Result<RelayBus<PostgresStore>, BoxError> {
-    let store: PostgresStore = PostgresStore::builder(url)
-        .wake_up(WakeUpMode::Poll)
-        .build()?;
-    store.pool().execute(RESET).await?;
-    store.setup().await?;
+    let store: PostgresStore = empty_store(url, WakeUpMode::Poll).await?;
     let builder = RelayBus::builder(store).setup_store(false).reports(false);
     let builder = builder.dispatcher(DispatcherOptions::default().enabled(false).concurrency(1));
     let handlers = if size == 1 {
@@ -153,6 +190,13 @@ async fn open(url: &str, size: usize) -> Result<RelayBus<PostgresStore>, BoxErro
         handlers![batch]
     };
     Ok(builder.handlers(handlers).build()?)
+}
+
+async fn empty_store(url: &str, wake_up: WakeUpMode) -> Result<PostgresStore, BoxError> {
+    let store: PostgresStore = PostgresStore::builder(url).wake_up(wake_up).build()?;
+    store.pool().execute(RESET).await?;
+    store.setup().await?;
+    Ok(store)
 }
 
 /// Reads and removes the finished profiles, in the order in which each process wrote them.

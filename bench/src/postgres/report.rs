@@ -148,7 +148,7 @@ impl Report {
         );
     }
 
-    /// Saves the results of the headline group's phases that ran completely.
+    /// Saves the results of the headline group's parts that ran completely.
     pub(crate) fn keep_headline(&self, run: &Run, settings: &Settings) -> Result<(), BoxError> {
         settings.save(
             run,

@@ -19,7 +19,7 @@ const ENDING: Duration = Duration::from_millis(50);
 pub(crate) struct Server {
     url: String,
     watch: PgConnection,
-    postmaster: u32,
+    pub(crate) postmaster: u32,
 }
 
 impl Server {

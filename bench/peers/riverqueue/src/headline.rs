@@ -9,12 +9,11 @@ use riverqueue::{
 use serde::{Deserialize, Serialize};
 
 use crate::order::Order;
-use crate::publishers::Traffic;
 use crate::request::{Failure, Mode, POOL_SIZE, Request, wait_for_start};
 use crate::tuning::{
     RIVERQUEUE_COMBINED_COOLDOWN, RIVERQUEUE_COOLDOWN, RIVERQUEUE_POLL, RIVERQUEUE_WORKERS,
 };
-use crate::{publishers, statements};
+use crate::{arrivals, publishers, statements};
 
 #[derive(Clone, Debug, Deserialize, JobArgs, Serialize)]
 #[river(kind = "order_placed")]
@@ -24,13 +23,7 @@ struct OrderPlaced {
 
 pub(crate) async fn run() -> Result<(), Failure> {
     let request: Request = Request::read()?;
-    let pool: PgPool = PgPoolOptions::new()
-        .max_connections(POOL_SIZE)
-        // The pool of relaybus also skips this round trip.
-        .test_before_acquire(false)
-        .connect(&request.url)
-        .await?;
-    statements::warm(&pool).await?;
+    let pool: PgPool = connect(&request.url).await?;
     if request.mode != Mode::Handle {
         PostgresMigrator::new(pool.clone()).migrate_up().await?;
     }
@@ -65,25 +58,39 @@ pub(crate) async fn run() -> Result<(), Failure> {
     }
 }
 
+pub(crate) async fn connect(url: &str) -> Result<PgPool, Failure> {
+    let pool: PgPool = PgPoolOptions::new()
+        .max_connections(POOL_SIZE)
+        // The pool of relaybus also skips this round trip.
+        .test_before_acquire(false)
+        .connect(url)
+        .await?;
+    statements::warm(&pool).await?;
+    Ok(pool)
+}
+
 fn client(pool: &PgPool, request: &Request) -> Result<Client, Failure> {
-    let cooldown = if request.mode == Mode::Combined && !matches!(request.traffic, Traffic::Steady)
-    {
+    let cooldown = if request.mode == Mode::Combined {
         RIVERQUEUE_COMBINED_COOLDOWN.duration()?
     } else {
         RIVERQUEUE_COOLDOWN.duration()?
     };
+    let queue: QueueConfig = QueueConfig::new(RIVERQUEUE_WORKERS.value()?)
+        .with_fetch_poll_interval(RIVERQUEUE_POLL.duration()?.max(cooldown));
+    Ok(Client::builder(pool.clone())
+        .workers(workers(pool)?)
+        .fetch_cooldown(cooldown)
+        .queue("default", queue)
+        .build()?)
+}
+
+pub(crate) fn workers(pool: &PgPool) -> Result<Workers, Failure> {
     let mut workers: Workers = Workers::new();
     let handler_pool: PgPool = pool.clone();
     workers.add_fn(move |context: WorkContext, job: Job<OrderPlaced>| {
         handle(handler_pool.clone(), context, job)
     })?;
-    let queue: QueueConfig = QueueConfig::new(RIVERQUEUE_WORKERS.value()?)
-        .with_fetch_poll_interval(RIVERQUEUE_POLL.duration()?.max(cooldown));
-    Ok(Client::builder(pool.clone())
-        .workers(workers)
-        .fetch_cooldown(cooldown)
-        .queue("default", queue)
-        .build()?)
+    Ok(workers)
 }
 
 async fn handle(
@@ -93,12 +100,13 @@ async fn handle(
 ) -> Result<WorkOutcome, Failure> {
     let mut tx = begin_postgres(&pool).await?;
     statements::add_one(&job.args.order, &mut tx).await?;
+    arrivals::record_handled(&job.args.order);
     context.job_complete_tx(&mut tx).await?;
     tx.commit().await?;
     Ok(WorkOutcome::Complete)
 }
 
-async fn publish(client: Client, pool: PgPool, order: Order) -> Result<(), Failure> {
+pub(crate) async fn publish(client: Client, pool: PgPool, order: Order) -> Result<(), Failure> {
     let mut tx = begin_postgres(&pool).await?;
     statements::insert_order(&order, &mut tx).await?;
     client.insert(OrderPlaced { order }).tx(&mut tx).await?;

@@ -1,11 +1,14 @@
 //! The crate `riverqueue` beside relaybus.
 
+#[path = "../../arrivals.rs"]
+mod arrivals;
 mod headline;
 #[path = "../../load.rs"]
 mod load;
 #[allow(dead_code, reason = "this peer does not use the bulk upsert")]
 #[path = "../../order.rs"]
 mod order;
+mod ordinary;
 #[path = "../../peer.rs"]
 mod peer;
 #[path = "../../publishers.rs"]
@@ -46,6 +49,7 @@ async fn noop(_: WorkContext, _: Job<Noop>) -> Result<WorkOutcome, Failure> {
 async fn main() -> Result<(), Failure> {
     match std::env::args().nth(1).as_deref() {
         Some("headline") => return headline::run().await,
+        Some("ordinary") => return ordinary::run().await,
         Some("sustained") => return sustained::run().await,
         _ => {}
     }

@@ -47,6 +47,7 @@ const fn contender(name: &'static str, client: Client) -> Contender<Kind> {
         publish: &[],
         handle: EVENTS,
         combined: &[],
+        ordinary: &[],
     }
 }
 

@@ -1,5 +1,6 @@
 //! The headline workload on relaybus, with default settings.
 
+use relaybus::bus::RelayBusBuilder;
 use relaybus::store::{EventStore, StoreTransaction, TransactionOptions};
 use relaybus::{BoxError, RelayBus, consumer, handlers};
 use relaybus_stores::PostgresStore;
@@ -9,7 +10,7 @@ use super::statements;
 use super::testbed::{POOL_SIZE, Testbed};
 use crate::headline::bus::{self, HandlerForm, OrderPlaced};
 use crate::headline::order::Order;
-use crate::headline::{Cell, Measurement, Phase, time_effects, time_publishers};
+use crate::headline::{Cell, Measurement, Phase, arrivals, time_effects, time_publishers};
 
 /// Runs the testbed's cell.
 pub(super) async fn measure(
@@ -57,6 +58,7 @@ pub(super) async fn measure_supplied(testbed: &mut Testbed) -> Result<Measuremen
     let store = PostgresStore::with_pool(pool.clone()).build()?;
     store.setup().await?;
     let bus = RelayBus::builder(store)
+        .observer(bus::claim_counter())
         .handlers(handlers![add_single])
         .build()?;
     let measured = drain(testbed, &bus).await?;
@@ -85,7 +87,7 @@ pub(super) async fn drain<S: EventStore>(
 }
 
 /// Opens all connections of the store's pool, whichever client it belongs to.
-async fn warm<S: EventStore>(store: &S) -> Result<(), BoxError> {
+pub(super) async fn warm<S: EventStore>(store: &S) -> Result<(), BoxError> {
     let mut open: Vec<S::Transaction> = Vec::new();
     for _ in 0..POOL_SIZE {
         open.push(store.begin(&TransactionOptions::default()).await?);
@@ -97,18 +99,26 @@ async fn warm<S: EventStore>(store: &S) -> Result<(), BoxError> {
 }
 
 async fn open(url: &str, form: HandlerForm) -> Result<RelayBus<PostgresStore>, BoxError> {
+    Ok(builder(url, form).await?.build()?)
+}
+
+/// Sets up a store, and returns the builder of a bus with the handler of this form.
+pub(super) async fn builder(
+    url: &str,
+    form: HandlerForm,
+) -> Result<RelayBusBuilder<PostgresStore>, BoxError> {
     let store: PostgresStore = PostgresStore::builder(url).build()?;
     store.setup().await?;
-    let builder = RelayBus::builder(store);
-    let builder = match form {
+    let builder = RelayBus::builder(store).observer(bus::claim_counter());
+    Ok(match form {
         HandlerForm::Single => builder.handlers(handlers![add_single]),
         HandlerForm::Shared => builder.handlers(handlers![add_shared]),
         HandlerForm::Batch => builder.handlers(handlers![add_batch]),
-    };
-    Ok(builder.build()?)
+    })
 }
 
-async fn publish(bus: RelayBus<PostgresStore>, order: Order) -> Result<(), BoxError> {
+/// Inserts the order and publishes its event in `bus.transaction`.
+pub(super) async fn publish(bus: RelayBus<PostgresStore>, order: Order) -> Result<(), BoxError> {
     bus.transaction(async |tx| -> Result<(), BoxError> {
         statements::insert_order(&order, tx).await?;
         bus.publish(tx, OrderPlaced::from(order)).await?;
@@ -119,7 +129,9 @@ async fn publish(bus: RelayBus<PostgresStore>, order: Order) -> Result<(), BoxEr
 
 #[consumer(OrderPlaced, id = "postgres.totals.single", transactional)]
 async fn add_single(event: &OrderPlaced, tx: &mut PgConnection) -> Result<(), sqlx::Error> {
-    statements::add_one(&event.order, tx).await
+    statements::add_one(&event.order, tx).await?;
+    arrivals::record_handled(&event.order);
+    Ok(())
 }
 
 #[consumer(OrderPlaced, id = "postgres.totals.shared", transactional, batch = 100)]

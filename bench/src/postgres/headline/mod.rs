@@ -5,6 +5,7 @@
 mod clients;
 mod hand_written;
 mod library;
+mod ordinary;
 mod peer;
 #[path = "../../../peers/statements.rs"]
 pub(super) mod statements;
@@ -19,13 +20,13 @@ use super::report::{Goal, Report};
 use super::server::Server;
 use crate::figures::{Figure, Outcome, median};
 use crate::headline::Scenario::{
-    HotKey, HotKeyLatency, RoundTrips, Steady, ThousandKeys, Unanalyzed, Unique, UniqueLatency,
-    Webhooks,
+    HotKey, HotKeyLatency, NoKeys, PerSecond, PgBouncer, RoundTrips, ThousandKeys, ThreeWorkers,
+    Unanalyzed, Unique, UniqueLatency, Webhooks,
 };
 use crate::headline::bus::HandlerForm;
 use crate::headline::link::Link;
 use crate::headline::settings::Settings;
-use crate::headline::{Cell, Contender, Measurement, Scenario, compare, order};
+use crate::headline::{Cell, Contender, Measurement, Phase, Scenario, compare, order};
 use hand_written::{KeyLock, Strategy};
 use testbed::{DATABASE, Testbed};
 
@@ -35,6 +36,11 @@ const ROUND_TRIP_SAMPLES: usize = 101;
 const HEADLINE: usize = 20_000;
 /// Publishes each of the quickstart's 91 webhooks ten times.
 const WEBHOOKS: (Scenario, usize) = (Webhooks, 910);
+/// The sizes of the ordinary phase, which keep one round of it under two minutes.
+const AT_2: (Scenario, usize) = (PerSecond(2), 12);
+const AT_20: (Scenario, usize) = (PerSecond(20), 120);
+const AT_200: (Scenario, usize) = (PerSecond(200), 400);
+const THREE_WORKERS: (Scenario, usize) = (ThreeWorkers, 100);
 
 #[derive(Clone, Copy, Debug)]
 enum Kind {
@@ -52,6 +58,23 @@ enum Kind {
     Relays(i32, Strategy),
     /// Hand-written publishers that take a lock per key, as relaybus does.
     LockingPublishers,
+    /// relaybus, when the application begins and commits the publishing transaction itself.
+    OwnTransaction,
+    /// riverqueue in the ordinary phase, with its default fetch cooldown or this one in milliseconds.
+    Riverqueue(Option<u32>),
+    /// The application's transactions without a queue.
+    WritesAlone,
+}
+
+impl Kind {
+    /// The program from `bench/peers` that the contender needs.
+    fn peer(self) -> Option<&'static str> {
+        match self {
+            Self::Peer(name) => Some(name),
+            Self::Riverqueue(_) => Some("riverqueue"),
+            _ => None,
+        }
+    }
 }
 
 /// In the order of measurement, which puts a contender next to its main baseline.
@@ -62,17 +85,15 @@ const CONTENDERS: &[Contender<Kind>] = &[
         publish: &[],
         handle: &[(Unique, 5_000), (UniqueLatency, 4_000), (RoundTrips, 2_000)],
         combined: &[],
+        ordinary: &[],
     },
     Contender {
         name: "relaybus-supplied",
         kind: Kind::SuppliedPool,
         publish: &[],
-        handle: &[
-            (Unique, HEADLINE),
-            (Unanalyzed, HEADLINE),
-            (RoundTrips, 2_000),
-        ],
+        handle: &[(Unique, HEADLINE), (RoundTrips, 2_000)],
         combined: &[],
+        ordinary: &[],
     },
     Contender {
         name: "riverqueue",
@@ -85,12 +106,8 @@ const CONTENDERS: &[Contender<Kind>] = &[
             (HotKey, 1_500),
             (RoundTrips, 2_000),
         ],
-        combined: &[
-            (Unique, 4_000),
-            (UniqueLatency, 1_500),
-            (Steady, 600),
-            WEBHOOKS,
-        ],
+        combined: &[(Unique, 4_000), (UniqueLatency, 1_500), WEBHOOKS],
+        ordinary: &[],
     },
     Contender {
         name: "relaybus",
@@ -105,15 +122,44 @@ const CONTENDERS: &[Contender<Kind>] = &[
             (Unique, HEADLINE),
             (Unanalyzed, HEADLINE),
             (UniqueLatency, 4_000),
+            (NoKeys, 5_000),
             (HotKey, 1_500),
             (RoundTrips, 2_000),
         ],
-        combined: &[
-            (Unique, 4_000),
-            (UniqueLatency, 1_500),
-            (Steady, 600),
-            WEBHOOKS,
-        ],
+        combined: &[(Unique, 4_000), (UniqueLatency, 1_500), WEBHOOKS],
+        ordinary: &[AT_2, AT_20, AT_200, THREE_WORKERS, (PgBouncer, 100)],
+    },
+    Contender {
+        name: "riverqueue-defaults",
+        kind: Kind::Riverqueue(None),
+        publish: &[],
+        handle: &[],
+        combined: &[],
+        ordinary: &[AT_2, AT_20, AT_200, THREE_WORKERS],
+    },
+    Contender {
+        name: "relaybus-own-transaction",
+        kind: Kind::OwnTransaction,
+        publish: &[],
+        handle: &[],
+        combined: &[],
+        ordinary: &[AT_20],
+    },
+    Contender {
+        name: "riverqueue-2ms",
+        kind: Kind::Riverqueue(Some(2)),
+        publish: &[],
+        handle: &[],
+        combined: &[],
+        ordinary: &[AT_2, AT_20, AT_200],
+    },
+    Contender {
+        name: "writes-alone",
+        kind: Kind::WritesAlone,
+        publish: &[],
+        handle: &[],
+        combined: &[],
+        ordinary: &[AT_2, AT_20, AT_200],
     },
     Contender {
         name: "relaybus-lz4",
@@ -121,13 +167,15 @@ const CONTENDERS: &[Contender<Kind>] = &[
         publish: &[],
         handle: &[],
         combined: &[WEBHOOKS],
+        ordinary: &[],
     },
     Contender {
         name: "hand-written-single",
         kind: Kind::Relays(10, Strategy::TransactionPerEvent),
         publish: &[],
         handle: &[],
-        combined: &[(Unique, 4_000), (UniqueLatency, 1_500), (Steady, 600)],
+        combined: &[(Unique, 4_000), (UniqueLatency, 1_500)],
+        ordinary: &[],
     },
     Contender {
         name: "hand-written-locked",
@@ -135,6 +183,7 @@ const CONTENDERS: &[Contender<Kind>] = &[
         publish: &[(HotKey, 1_500), (HotKeyLatency, 500)],
         handle: &[],
         combined: &[],
+        ordinary: &[],
     },
     Contender {
         name: "hand-written",
@@ -147,6 +196,7 @@ const CONTENDERS: &[Contender<Kind>] = &[
             (RoundTrips, 2_000),
         ],
         combined: &[],
+        ordinary: &[],
     },
     Contender {
         name: "relaybus-shared",
@@ -154,12 +204,12 @@ const CONTENDERS: &[Contender<Kind>] = &[
         publish: &[],
         handle: &[
             (Unique, HEADLINE),
-            (Unanalyzed, HEADLINE),
             (UniqueLatency, 3_000),
             (HotKey, 4_000),
             (RoundTrips, 5_000),
         ],
         combined: &[],
+        ordinary: &[],
     },
     Contender {
         name: "relaybus-batch",
@@ -174,6 +224,7 @@ const CONTENDERS: &[Contender<Kind>] = &[
             (RoundTrips, 10_000),
         ],
         combined: &[],
+        ordinary: &[],
     },
     Contender {
         name: "obix",
@@ -188,6 +239,7 @@ const CONTENDERS: &[Contender<Kind>] = &[
             (RoundTrips, 10_000),
         ],
         combined: &[],
+        ordinary: &[],
     },
     Contender {
         name: "limit-batch",
@@ -195,6 +247,7 @@ const CONTENDERS: &[Contender<Kind>] = &[
         publish: &[],
         handle: &[(ThousandKeys, 60_000)],
         combined: &[],
+        ordinary: &[],
     },
     Contender {
         name: "limit-shared",
@@ -202,6 +255,7 @@ const CONTENDERS: &[Contender<Kind>] = &[
         publish: &[],
         handle: &[(Unique, 15_000), (RoundTrips, 5_000)],
         combined: &[],
+        ordinary: &[],
     },
 ];
 
@@ -209,6 +263,22 @@ const CONTENDERS: &[Contender<Kind>] = &[
 const CLIENT_TARGET: Goal = Goal::AtLeast(0.7);
 /// The targets, by the name of their result.
 const TARGETS: &[(&str, Goal)] = &[
+    (
+        "20-per-second, ordinary: relaybus / riverqueue-defaults, database CPU time",
+        Goal::AtMost(0.8),
+    ),
+    (
+        "20-per-second, ordinary: relaybus, claims",
+        Goal::AtMost(1.2),
+    ),
+    (
+        "20-per-second, ordinary: relaybus-own-transaction / riverqueue-defaults, database CPU time",
+        Goal::AtMost(0.9),
+    ),
+    (
+        "20-per-second, ordinary: relaybus-own-transaction, claims",
+        Goal::AtMost(1.2),
+    ),
     (
         "unique-keys, combined: relaybus / riverqueue",
         Goal::AtLeast(1.5),
@@ -276,8 +346,9 @@ pub(crate) async fn run(server: &mut Server, settings: &Settings) -> Result<Repo
     let mut report: Report = Report::new("headline");
     let mut contenders: Vec<&Contender<Kind>> = Vec::new();
     for contender in CONTENDERS {
-        match contender.kind {
-            Kind::Peer(name) if !peer::program(name).exists() => {
+        match contender.kind.peer() {
+            Some(program) if !peer::program(program).exists() => {
+                let name: &str = contender.name;
                 report.note(&format!("{name} was not built, so it is left out."));
             }
             _ => contenders.push(contender),
@@ -328,8 +399,16 @@ async fn round_trip_time(server: &Server, scenario: Scenario) -> Result<f64, Box
 }
 
 async fn measure(server: &Server, kind: Kind, cell: Cell) -> Result<Measurement, BoxError> {
-    let mut testbed: Testbed = Testbed::empty(server.url(DATABASE), cell).await?;
+    let mut testbed: Testbed = Testbed::empty(server, cell).await?;
     let mut measured: Measurement = match kind {
+        Kind::Relaybus(_) if cell.phase == Phase::Ordinary => {
+            ordinary::measure_relaybus(&mut testbed, library::publish).await?
+        }
+        Kind::OwnTransaction => {
+            ordinary::measure_relaybus(&mut testbed, ordinary::publish_in_own_transaction).await?
+        }
+        Kind::Riverqueue(cooldown) => ordinary::measure_riverqueue(&mut testbed, cooldown).await?,
+        Kind::WritesAlone => ordinary::measure_writes(&mut testbed).await?,
         Kind::Relaybus(form) => library::measure(&mut testbed, form).await?,
         Kind::Lz4 => library::measure_lz4(&mut testbed).await?,
         Kind::SuppliedPool => library::measure_supplied(&mut testbed).await?,
@@ -343,7 +422,8 @@ async fn measure(server: &Server, kind: Kind, cell: Cell) -> Result<Measurement,
             hand_written::measure_publishers(&mut testbed, KeyLock::Advisory).await?
         }
     };
-    measured.details = testbed.details(measured.round_trips).await?;
+    let details: Vec<Figure> = testbed.details(measured.round_trips).await?;
+    measured.details.extend(details);
     testbed.verify().await?;
     Ok(measured)
 }

@@ -12,6 +12,8 @@ use crate::headline::drain::{self, TotalsReader};
 use crate::headline::link::Link;
 use crate::headline::order::Total;
 use crate::headline::{Cell, Measurement, Phase, Scenario};
+use crate::postgres::cost;
+use crate::postgres::server::Server;
 
 pub(super) const DATABASE: &str = "bench_headline";
 /// The size of a connection pool, which is the default of relaybus.
@@ -26,15 +28,6 @@ const RESET: &str = "\
     CREATE SCHEMA public;
     CREATE TABLE orders (id bigint PRIMARY KEY, customer text NOT NULL, amount bigint NOT NULL);
     CREATE TABLE totals (customer text PRIMARY KEY, amount bigint NOT NULL, events bigint NOT NULL);";
-/// The server records the time of each write, so every contender's latency is measured in the same way.
-const TIMESTAMPS: &str = "\
-    ALTER TABLE orders ADD written timestamptz DEFAULT clock_timestamp();
-    ALTER TABLE totals ADD written timestamptz DEFAULT clock_timestamp();";
-/// The p50 and p99 in milliseconds. The first 100 events prepare each connection's statements, and do not count.
-const LATENCY: &str = "\
-    SELECT percentile_cont(0.5) WITHIN GROUP (ORDER BY ms), percentile_cont(0.99) WITHIN GROUP (ORDER BY ms)
-    FROM (SELECT extract(epoch FROM totals.written - orders.written)::float8 * 1000 AS ms
-        FROM orders JOIN totals USING (customer) WHERE id >= least(100, (SELECT max(id) FROM orders))) AS waits";
 /// The position in the WAL, and the size of the contender's tables with their indexes and TOAST data.
 const BYTES: &str = "\
     SELECT pg_wal_lsn_diff(pg_current_wal_insert_lsn(), '0/0')::float8, sum(pg_total_relation_size(oid))::float8
@@ -52,19 +45,20 @@ pub(super) struct Testbed {
     pub(super) connection: PgConnection,
     /// The result of [`BYTES`] before a measurement with webhooks.
     bytes_before: (f64, f64),
+    postmaster: u32,
+    /// The server's CPU time before the measurement.
+    cpu_before: f64,
 }
 
 impl Testbed {
     /// Drops everything in the database and creates the application's tables.
-    pub(super) async fn empty(url: String, cell: Cell) -> Result<Self, BoxError> {
+    pub(super) async fn empty(server: &Server, cell: Cell) -> Result<Self, BoxError> {
+        let url: String = server.url(DATABASE);
         let mut connection: PgConnection = PgConnection::connect(&url).await?;
-        if cell.scenario == Scenario::Unanalyzed {
+        if disables_autovacuum(cell) {
             configure(&mut connection, "ALTER SYSTEM SET autovacuum = off").await?;
         }
         connection.execute(RESET).await?;
-        if cell.scenario == Scenario::Steady {
-            connection.execute(TIMESTAMPS).await?;
-        }
         let link: Link = Link::open(&url, cell.scenario)?;
         Ok(Self {
             cell,
@@ -72,6 +66,8 @@ impl Testbed {
             link,
             connection,
             bytes_before: (0.0, 0.0),
+            postmaster: server.postmaster,
+            cpu_before: 0.0,
         })
     }
 
@@ -108,12 +104,21 @@ impl Testbed {
             self.bytes_before = self.pair(BYTES).await?;
         }
         self.link.take_round_trips();
+        self.cpu_before = self.server_cpu();
         Ok(())
     }
 
     /// The result of a measurement that has just ended.
     pub(super) fn measurement(&self, effort: Effort) -> Measurement {
-        Measurement::new(effort, self.link.take_round_trips())
+        let mut measured = Measurement::new(effort, self.link.take_round_trips());
+        let cpu: f64 = self.server_cpu() - self.cpu_before;
+        measured.details.push(self.cell.database_cpu(cpu));
+        measured
+    }
+
+    /// The server's CPU time so far, in microseconds.
+    pub(super) fn server_cpu(&self) -> f64 {
+        cost::server(self.postmaster)
     }
 
     /// The results that only this scenario has. Call it after the measurement.
@@ -124,10 +129,6 @@ impl Testbed {
         let events: f64 = self.cell.events as f64;
         let per_event = |name: &str, total: f64| Figure::new(name, total / events, "per event");
         Ok(match self.cell.scenario {
-            Scenario::Steady => {
-                let (p50, p99) = self.pair(LATENCY).await?;
-                vec![Figure::new("p50", p50, "ms"), Figure::new("p99", p99, "ms")]
-            }
             Scenario::Webhooks => {
                 let (wal, disk) = self.pair(BYTES).await?;
                 vec![
@@ -148,11 +149,16 @@ impl Testbed {
         if self.cell.phase != Phase::Publish {
             drain::verify(&mut self.connection, self.cell).await?;
         }
-        if self.cell.scenario == Scenario::Unanalyzed {
+        if disables_autovacuum(self.cell) {
             configure(&mut self.connection, "ALTER SYSTEM RESET autovacuum").await?;
         }
         Ok(self.connection.close().await?)
     }
+}
+
+/// In the ordinary phase, a vacuum of the catalogs after earlier cells could cost as much as the measured events.
+fn disables_autovacuum(cell: Cell) -> bool {
+    cell.scenario == Scenario::Unanalyzed || cell.phase == Phase::Ordinary
 }
 
 async fn configure(connection: &mut PgConnection, change: &'static str) -> Result<(), sqlx::Error> {

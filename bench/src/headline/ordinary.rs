@@ -1,0 +1,71 @@
+//! The ordinary phase: what an event costs the database when events arrive at random, far below full load.
+
+use std::time::Instant;
+
+use relaybus::BoxError;
+
+use super::arrivals::{Arrivals, Observed};
+use super::order::Order;
+use super::{Cell, Measurement};
+use crate::effort::{Effort, ProcessCpu};
+use crate::figures::Figure;
+
+const WARM_UP_PER_SECOND: u32 = 200;
+
+/// Warms up the caller's running workers, and then measures the cell's events. `database_cpu` returns the database's
+/// CPU time so far in microseconds, and `run` calls [`Arrivals::run`] in the workers' process.
+pub(crate) async fn measure<F>(
+    cell: Cell,
+    mut database_cpu: impl FnMut() -> f64,
+    mut run: impl FnMut(Arrivals) -> F,
+) -> Result<Measurement, BoxError>
+where
+    F: Future<Output = Result<Observed, BoxError>>,
+{
+    let warm_up = Arrivals {
+        first: 0,
+        events: cell.warm_up_events(),
+        per_second: WARM_UP_PER_SECOND,
+    };
+    let arrivals = Arrivals {
+        first: warm_up.events,
+        events: cell.events,
+        per_second: cell.per_second(),
+    };
+    run(warm_up).await?;
+    let (cpu_before, started): (f64, Instant) = (database_cpu(), Instant::now());
+    let mut observed: Observed = run(arrivals).await?;
+    let effort = Effort {
+        wall: started.elapsed().as_secs_f64() * 1e6,
+        cpu: database_cpu() - cpu_before,
+        reads: 0.0,
+    };
+    let mut measured = Measurement::new(effort, None);
+    measured.details.push(cell.database_cpu(effort.cpu));
+    measured.details.push(cell.claims(observed.claims));
+    observed.latencies.sort();
+    for (name, percent) in [("p50", 50_usize), ("p99", 99)] {
+        let rank: usize = (observed.latencies.len() * percent).div_ceil(100);
+        let milliseconds: f64 = observed.latencies[rank - 1].as_secs_f64() * 1e3;
+        measured.details.push(Figure::new(name, milliseconds, "ms"));
+    }
+    Ok(measured)
+}
+
+/// Like [`measure`], for workers in this process and a database that runs in the one process `database`.
+pub(crate) async fn measure_process<F>(
+    cell: Cell,
+    database: u32,
+    publish: impl Fn(Order) -> F,
+) -> Result<Measurement, BoxError>
+where
+    F: Future<Output = Result<(), BoxError>> + Send + 'static,
+{
+    let (mut cpu, publish) = (ProcessCpu::new(database), &publish);
+    measure(
+        cell,
+        || cpu.read(),
+        |arrivals: Arrivals| arrivals.run(publish),
+    )
+    .await
+}
