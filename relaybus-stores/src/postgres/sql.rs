@@ -194,7 +194,8 @@ statements! {
         due_keys;
         survey;
         rename_session;
-        turn_unkeyed;
+        turn_light;
+        turn_light_keyed = turn_light + keyed;
         turn_queued;
         turn_unindexed = turn_queued + unindexed;
         oldest_queued;

@@ -18,6 +18,8 @@ mod admin_query_costs;
 mod backlogs;
 #[cfg(unix)]
 mod busy_pooler;
+#[cfg(unix)]
+mod claim_statements;
 mod clocks;
 #[path = "../shared/clones.rs"]
 mod clones;
@@ -39,6 +41,7 @@ mod kit;
 #[path = "../shared/lanes.rs"]
 mod lanes;
 mod lent_settings;
+mod light_claims;
 mod liveness_locks;
 mod log;
 mod login;

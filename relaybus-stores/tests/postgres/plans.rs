@@ -12,7 +12,9 @@ const SESSION: &str = "SET plan_cache_mode = force_generic_plan; SET enable_seqs
 
 /// The statements that a session sends. Each plan must find rows by index or by `ctid`, even before the tables are
 /// analysed.
-const OF_A_SESSION: [&str; 15] = [
+const OF_A_SESSION: [&str; 17] = [
+    "turn_light",
+    "turn_light_keyed",
     "turn_marked",
     "due_keys",
     "survey",

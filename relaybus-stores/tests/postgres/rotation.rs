@@ -79,8 +79,9 @@ async fn survives(
         b"SET LOCAL ROLE NONE",
     )
     .unwrap();
-    let login = |user: &str| options.clone().port(proxy.port()).username(user);
-    let ledger = Ledger::start(PostgresStore::with_options(login(first)), without_timeouts).await;
+    let store = PostgresStore::with_options(options.clone().port(proxy.port()).username(first));
+    let ledger = Ledger::start(store, without_timeouts).await;
+    let login = |user: &str| (*ledger.pool.connect_options()).clone().username(user);
     if rotates_back {
         ledger.pool.set_connect_options(login(second));
         proxy.cut();

@@ -355,7 +355,10 @@ async fn swept_beside(followers: u64) -> i64 {
     place.told(&mut theirs, at(10)).await;
     let before = place.told(&mut mine, at(10)).await;
     let mut turns = 0;
-    while mine.sweep(&[], LIMIT, at(20)).await.unwrap().more {
+    // Like the dispatcher, request only one sweep. Each further request could begin a new one.
+    let mut turn = mine.sweep(&[], LIMIT, at(20)).await.unwrap();
+    while turn.more {
+        turn = mine.turn(&[], LIMIT, 1, at(20)).await.unwrap();
         turns += 1;
         assert!(
             turns < 50,

@@ -11,7 +11,8 @@
 //!    last claim, clamped to between 1 and 5 ms. A fast store is therefore queried promptly, and a busy store gets
 //!    fewer and larger claims.
 //! 5. A finished unkeyed delivery does not trigger a claim if its handler's last claim returned less than requested. A
-//!    finished keyed delivery always can, because it unblocks the next delivery of its key.
+//!    finished keyed delivery can, because it unblocks the next delivery of its key, unless the store has reported that
+//!    there is none (`Turn::caught_up`). A later one brings its own wake-up.
 //! 6. Completions and claims share a dispatch cycle. A cycle that writes completions also claims if the dispatcher was
 //!    woken. While wake-ups are frequent, completions wait for the next wake-up, for at most the completion window.
 //! 7. The poll interval is the fallback for missed wake-ups. It is measured from the last claim.

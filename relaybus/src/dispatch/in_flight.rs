@@ -148,6 +148,8 @@ struct HandlerCount {
     pace: Option<Pace>,
     /// The last claim returned fewer runs than requested, so the handler had no more due deliveries.
     ran_dry: bool,
+    /// See `Turn::caught_up`.
+    is_caught_up: bool,
     /// The free slots of the last claim, and the runs that it requested and got for them.
     free: usize,
     asked: usize,
@@ -211,6 +213,7 @@ impl InFlight {
                 pace: spec.claims_ahead().then(Pace::new),
                 free: 0,
                 ran_dry: false,
+                is_caught_up: false,
                 asked: 0,
                 got: 0,
             })
@@ -451,7 +454,8 @@ impl InFlight {
             (count.free, count.asked, count.got) = (offer.slots, offer.runs, 0);
             count.share = offer.share;
             // A wake-up for a handler that is left out must not be forgotten.
-            count.ran_dry &= offer.share.is_none() || !offer.may_have_work;
+            count.ran_dry &= !offer.may_have_work;
+            count.is_caught_up &= !offer.may_have_work;
         }
     }
 
@@ -471,7 +475,25 @@ impl InFlight {
     /// Whether the end of this run may make another delivery claimable.
     pub(super) fn makes_room(&self, ended: &ActiveRun) -> bool {
         let keyed = matches!(ended.subject, Subject::Key(..));
-        keyed || self.crowded || !self.handlers[ended.handler].ran_dry
+        let may_have_more = keyed || !self.handlers[ended.handler].ran_dry;
+        self.crowded || may_have_more && !self.needs_no_claim_after(&ended.spec.id)
+    }
+
+    pub(super) fn set_caught_up(&mut self, handler: &HandlerId, is_caught_up: bool) {
+        if let Some(&index) = self.index.get(handler) {
+            self.handlers[index].is_caught_up = is_caught_up;
+        }
+    }
+
+    /// Whether this handler is caught up, and no other handler waits for its slots.
+    pub(super) fn needs_no_claim_after(&self, handler: &HandlerId) -> bool {
+        self.index
+            .get(handler)
+            .is_some_and(|&index| self.handlers[index].is_caught_up)
+            && self
+                .handlers
+                .iter()
+                .all(|count| count.ran_dry || count.is_caught_up)
     }
 
     pub(super) fn running_deliveries(&self) -> usize {

@@ -237,6 +237,10 @@ pub struct Turn {
     /// [`SessionWaker`](super::SessionWaker). Between sweeps, the dispatcher then claims only for the handlers that were
     /// named or may have more deliveries.
     pub wakes_by_name: bool,
+    /// Not public API. The handlers of the claim that are *caught up*: it took all their claimable deliveries, and no key
+    /// that the session holds for them has an unclaimed one. It counts only with `wakes_by_name`, and without `more` or `full`.
+    #[doc(hidden)]
+    pub caught_up: Vec<HandlerId>,
 }
 
 impl Turn {
@@ -258,6 +262,7 @@ impl Turn {
             rate_limits: None,
             found: Vec::new(),
             wakes_by_name: false,
+            caught_up: Vec::new(),
         }
     }
 }

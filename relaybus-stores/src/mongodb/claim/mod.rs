@@ -26,7 +26,7 @@ use relaybus::store::{Settled, Turn, TurnRequest};
 use relaybus::{Error, Result};
 
 use super::inner::Inner;
-use super::lease::session::{AlsoUntrack, HeldRun, MongoSession};
+use super::lease::session::{AlsoUntrack, HeldRun, MongoSession, SessionHandler};
 use super::wakeups::RESCAN_ALL;
 use crate::background::{elapsed_since, instant};
 use crate::mongodb::scan::state::Scanner;
@@ -150,6 +150,13 @@ impl Inner {
             .filter(|own| !own.buckets.active().is_empty())
             .any(|own| own.scanner.has_more());
         turn.full = limits.deliveries == 0;
+        let holds_whole_keys =
+            |own: &SessionHandler| own.held.runs.values().all(|run| run.last_of_key.is_some());
+        turn.caught_up = (limits.slots.keys().copied())
+            .filter(|id| !session.scheduled.contains(*id))
+            .filter(|id| session.handlers.get(*id).is_some_and(holds_whole_keys))
+            .cloned()
+            .collect();
         if let Some(listener) = &session.listener {
             let owned = session.handlers.iter();
             listener.register_lanes(owned.map(|(id, own)| (id, own.buckets.active())));

@@ -297,7 +297,9 @@ fn groups<'w>(
         } else {
             alike.entry(handler.active_buckets()).or_default().push(id);
         }
-        if handler.scanner.needs_keys(limit) {
+        let scans_keys = handler.scanner.needs_keys(limit);
+        handler.scanner.skipped_keys = !scans_keys && limit > 0;
+        if scans_keys {
             keyed.push(id);
         }
     }

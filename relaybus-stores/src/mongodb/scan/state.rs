@@ -37,6 +37,8 @@ pub(crate) struct Scanner {
     pub(crate) walk_began: i64,
     /// Whether all heads on the walk's last page became due after `walk_began`.
     pub(crate) walks_arrivals: bool,
+    /// Whether the last claim had enough queued keys, and so did not scan for new ones.
+    pub(crate) skipped_keys: bool,
     queue: VecDeque<Candidate>,
     queued: HashSet<OrderingKey>,
     /// The keys whose head is not due yet, each with the head's due time.
@@ -64,6 +66,7 @@ impl Default for Scanner {
             has_followers: false,
             walk_began: 0,
             walks_arrivals: false,
+            skipped_keys: false,
             queue: VecDeque::new(),
             queued: HashSet::new(),
             blocked: HashMap::new(),
@@ -154,6 +157,6 @@ impl Scanner {
     }
 
     pub(crate) fn has_more(&self) -> bool {
-        !self.queue.is_empty() || self.head_cursor.is_some()
+        !self.queue.is_empty() || self.head_cursor.is_some() || self.skipped_keys
     }
 }

@@ -34,6 +34,7 @@
 
 pub(super) mod clock;
 mod keys;
+mod light;
 mod queues;
 mod result;
 mod statement;
@@ -66,6 +67,7 @@ impl Inner {
         request: &TurnRequest<'_>,
     ) -> Result<Turn> {
         session.has_turned = true;
+        session.finish(request.finished);
         if request.sweep && self.link.has_row_security() {
             self.check_row_security().await?;
         }
@@ -78,7 +80,6 @@ impl Inner {
             self.coordinate_sessions(session, request).await?;
         }
         self.rename_if_due(session).await?;
-        session.finish(request.finished);
         self.handle_clock_jump(session, request).await?;
         // Read the queues and rate limits before claiming. If one of these reads failed after the claim, this call
         // would return an error, and the dispatcher would not receive the claimed deliveries.
@@ -248,6 +249,7 @@ impl Inner {
             mut picked,
             unreadable,
             exhausted,
+            caught_up,
             ..
         } = result;
         // If this call fails or is cancelled from here on, the session's row lists claimed deliveries that this process
@@ -296,6 +298,7 @@ impl Inner {
         // lists those as in flight, so the next cycle must rewrite the list.
         session.in_flight.uncertain = unseen;
         let mut turn = Turn::new(outcomes, runs_of(session, picked), false);
+        turn.caught_up = caught_up;
         let lane_of = |run: &Run| run.deliveries[0].lease.token.lane;
         turn.lanes = turn.runs.iter().map(lane_of).collect::<HashSet<_>>().len();
         let takeover = &mut session.takeover;

@@ -11,9 +11,7 @@ use sqlx::postgres::PgRow;
 use crate::postgres::encoding::args::{Tid, Time};
 use crate::postgres::encoding::event_columns::envelope;
 use crate::postgres::lease::session::Held;
-use crate::postgres::scan::plan::{
-    Cursor, HandlerResult, KeyedResult, KeyedScan, ScanPlan, ScanResult,
-};
+use crate::postgres::scan::plan::{Cursor, HandlerResult, KeyedResult, ScanPlan, ScanResult};
 
 /// The completions that a dispatch cycle sends, and the runs that end with them. `tids`, `ids` and `claims` are
 /// parallel arrays with one element per completed delivery.
@@ -46,15 +44,8 @@ pub(crate) struct TurnResult {
     /// The ordering keys, as handler index and key, that the claim looked up directly (see `continued_keys`) and from
     /// which it took everything it could. The next claim need not look them up again.
     pub(crate) exhausted: Vec<(usize, i64)>,
-}
-
-impl Completions {
-    /// Whether the completions only need their rows deleted: no key's run ends, and no completion time must be stored
-    /// for purges. Only then may the cycle use the cheaper statement `turn_unkeyed`, which can neither end a run nor
-    /// store a completion time.
-    pub(crate) fn is_plain(&self) -> bool {
-        self.keys.is_empty() && self.late.is_empty()
-    }
+    /// See `Turn::caught_up`.
+    pub(crate) caught_up: Vec<HandlerId>,
 }
 
 /// The first row of a dispatch cycle's result, which has everything except the claimed deliveries.
@@ -75,7 +66,8 @@ pub(crate) struct Summary {
     pub(crate) hit_byte_limit: bool,
     /// The results of the scans of keyed deliveries, by handler number.
     scans: Vec<(i16, KeyedResult)>,
-    keyed: KeyedScan,
+    /// The column of that name in `turn_light`. `None` if that statement has declined, and for other statements.
+    pub(crate) due_keys: Option<Vec<Option<bool>>>,
 }
 
 /// A delivery that a dispatch cycle claimed.
@@ -112,9 +104,7 @@ impl Summary {
         summary.unkeyed = count(row.try_get_unchecked(4)?);
         summary.hit_byte_limit = row.try_get_unchecked(5)?;
         summary.scans = read_scans(row)?;
-        if let Some(is_due) = row.try_get_unchecked(13)? {
-            summary.keyed = KeyedScan::Probed { is_due };
-        }
+        summary.due_keys = row.try_get_unchecked(13)?;
         Ok(summary)
     }
 }
@@ -164,6 +154,7 @@ impl Summary {
             let found = &mut found[index];
             if let Some(key) = one.held.key {
                 found.keys += usize::from(last_run != Some(one.run));
+                found.has_followers |= last_run == Some(one.run);
                 found.has_new_key |= !continued.contains(&(plan.handlers[index].handler, key));
             } else {
                 found.unkeyed += 1;
@@ -180,7 +171,7 @@ impl Summary {
         ScanResult {
             found,
             unkeyed: self.unkeyed,
-            keyed: self.keyed,
+            is_light: self.due_keys.is_some(),
             hit_byte_limit: self.hit_byte_limit,
         }
     }

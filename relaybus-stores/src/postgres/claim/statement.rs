@@ -1,24 +1,23 @@
 //! Builds the statement of a dispatch cycle and parses its result.
 //!
 //! There are three statements, because the server's overhead before execution grows with the size of a statement.
-//! The first claims nothing. The second claims only deliveries without a key, and is used while no keyed deliveries
-//! are active. The third claims both kinds. The second statement also reports whether any keyed delivery is due, so
-//! that the next cycle can switch to the third. A session uses the third statement for its first cycle, and after
-//! every cycle that found keyed deliveries. A claim from queues has its own statement: see `queues`.
+//! The first claims nothing. The second is the light claim of the module `light`, and the third is the *full* claim,
+//! which handles every case. A claim from queues has its own statement: see `queues`.
 
-use std::collections::{HashMap, HashSet};
+use std::collections::HashSet;
 
 use relaybus::store::{ClaimRequest, TurnRequest};
 use relaybus::{Error, Result};
 use sqlx::FromRow;
 use sqlx::postgres::PgRow;
 
+use super::light::Light;
 use super::result::{Completions, Picked, Summary, TurnResult, unreadable_row};
 use crate::postgres::encoding::args::{Binds, Tid, Time};
 use crate::postgres::encoding::decode::each_row;
 use crate::postgres::error::{TURN, store_error};
 use crate::postgres::inner::Inner;
-use crate::postgres::lease::session::{Held, PostgresSession};
+use crate::postgres::lease::session::PostgresSession;
 use crate::postgres::scan::key_marks::Key;
 use crate::postgres::scan::plan::{Cursor, HandlerScan, ScanPlan, ScanRange};
 use crate::statements::Statement;
@@ -111,27 +110,29 @@ impl Inner {
         plan: &mut ScanPlan,
     ) -> Result<TurnResult> {
         let continued = self.continued_keys(session, request.now, ended, plan);
-        let continued = continued.await?;
-        plan.continue_keys(continued);
-        let unkeyed =
-            plan.want_only_unkeyed() && ended.is_plain() && session.in_flight.runs.is_empty();
+        plan.continued = continued.await?;
+        let done = match self.try_light(session, request, ended, claim, plan).await? {
+            Light::Claimed(result) => return Ok(*result),
+            Light::Declined { done } => done,
+        };
+        plan.skip_needless_scans();
         let mut marks: Vec<String> = Vec::new();
-        if !unkeyed && session.vacuum.marks.is_some() {
+        if session.vacuum.marks.is_some() {
             marks = self.key_marks(session, plan).await?;
         }
-        let text: &Statement = match (unkeyed, marks.is_empty()) {
-            (true, _) => &self.sql.turn_unkeyed,
-            (false, true) => &self.sql.turn,
-            (false, false) => &self.sql.turn_marked,
+        let text: &Statement = match marks.is_empty() {
+            true => &self.sql.turn,
+            false => &self.sql.turn_marked,
         };
-        let binds = |session: &PostgresSession, binds| match (unkeyed, marks.is_empty()) {
-            (true, _) => unkeyed_binds(binds, session, claim, plan),
-            (false, true) => claim_binds(binds, session, ended, claim, plan),
-            (false, false) => {
-                claim_binds(binds, session, ended, claim, plan).bind("key_marks", marks.as_slice())
+        let binds = |session: &PostgresSession, binds| {
+            let binds = claim_binds(binds, session, ended, claim, plan);
+            match marks.is_empty() {
+                true => binds,
+                false => binds.bind("key_marks", marks.as_slice()),
             }
         };
-        let (summary, rows) = self.send_turn(session, request, ended, text, binds).await?;
+        let (mut summary, rows) = self.send_turn(session, request, ended, text, binds).await?;
+        summary.done.extend(done);
         let (picked, unreadable) = read_picked(session, rows)?;
         let result = summary.scan_result(&picked, plan, &ids_of(session, &plan.handlers));
         Ok(TurnResult {
@@ -140,6 +141,7 @@ impl Inner {
             summary,
             picked,
             unreadable,
+            caught_up: Vec::new(),
         })
     }
 
@@ -197,23 +199,6 @@ pub(super) fn read_picked(
     Ok((picked, unreadable))
 }
 
-/// Returns the ids that the scan of unkeyed deliveries must exclude. A claim does not change a delivery's row, so the
-/// scan would otherwise find the in-flight deliveries again, including those that this cycle completes. Only deliveries
-/// after their handler's cursor are listed, because the scan starts there.
-fn held_after_cursors(session: &PostgresSession, scans: &[HandlerScan]) -> Vec<i64> {
-    let from: HashMap<i16, Cursor> = scans
-        .iter()
-        .filter_map(|scan| Some((session.handlers[scan.handler].id, scan.unkeyed?.from)))
-        .collect();
-    let is_after_cursor = |id: i64, held: &Held| {
-        let cursor = Cursor::new(held.due_at.into(), id);
-        from.get(&held.handler).is_some_and(|from| cursor > *from)
-    };
-    let held = session.in_flight.held.iter();
-    let after = held.filter(|(id, held)| is_after_cursor(**id, held));
-    after.map(|(id, _)| *id).collect()
-}
-
 /// Builds the array binds for the unkeyed or the keyed scan, with one element per handler: the row limits, the cursors'
 /// due times and the cursors' ids.
 fn range_binds(
@@ -232,7 +217,7 @@ fn range_binds(
     )
 }
 
-fn ids_of(session: &PostgresSession, scans: &[HandlerScan]) -> Vec<i16> {
+pub(super) fn ids_of(session: &PostgresSession, scans: &[HandlerScan]) -> Vec<i16> {
     let handlers = scans.iter().map(|scan| &session.handlers[scan.handler]);
     handlers.map(|own| own.id).collect()
 }
@@ -242,30 +227,42 @@ fn masks_of<'s>(session: &'s PostgresSession, scans: &[HandlerScan]) -> Vec<&'s 
     handlers.map(|own| own.lanes.active().bytes()).collect()
 }
 
-fn unkeyed_binds(
+/// Adds the binds that the light and the full claim share.
+pub(super) fn scan_binds(
     binds: Binds,
     session: &PostgresSession,
     claim: &ClaimRequest<'_>,
-    plan: &ScanPlan,
+    scans: &[HandlerScan],
+    keyed_limit: usize,
 ) -> Binds {
-    let scans = &plan.handlers;
-    let (rows, ats, ids) = range_binds(scans, |scan| scan.unkeyed);
-    let keyed = scans.iter().filter(|scan| scan.scans_keyed());
-    let keyed: Vec<HandlerScan> = keyed.copied().collect();
-    let (_, keyed_ats, keyed_ids) = range_binds(&keyed, |scan| scan.keyed);
+    let (unkeyed_rows, unkeyed_ats, unkeyed_ids) = range_binds(scans, |scan| scan.unkeyed);
+    let (keyed_rows, keyed_ats, keyed_ids) = range_binds(scans, |scan| scan.keyed);
     binds
-        .bind("own", held_after_cursors(session, scans))
         .bind("limit", int(claim.limit))
         .bind("handlers", ids_of(session, scans))
         .bind("masks", masks_of(session, scans))
-        .bind("unkeyed_rows", rows)
-        .bind("unkeyed_at", ats)
-        .bind("unkeyed_id", ids)
-        .bind("keyed_handlers", ids_of(session, &keyed))
-        .bind("keyed_masks", masks_of(session, &keyed))
+        .bind("unkeyed_rows", unkeyed_rows)
+        .bind("unkeyed_at", unkeyed_ats)
+        .bind("unkeyed_id", unkeyed_ids)
+        .bind("keyed_rows", keyed_rows)
         .bind("keyed_at", keyed_ats)
         .bind("keyed_id", keyed_ids)
+        .bind("keyed_limit", int(keyed_limit))
         .bind("bytes", long(claim.bytes))
+}
+
+/// The keys whose runs stay in flight after this cycle.
+pub(super) fn running_keys(
+    session: &PostgresSession,
+    ended: &Completions,
+) -> impl Iterator<Item = Key> {
+    let free: HashSet<Key> = ended
+        .keys
+        .iter()
+        .map(|&(handler, key, _)| (handler, key))
+        .collect();
+    let runs = session.in_flight.runs.keys().copied();
+    runs.filter(move |run| !free.contains(run))
 }
 
 /// How many followers the runs of a claim may have in total: enough for ten full runs, within fixed bounds, and at
@@ -284,21 +281,14 @@ fn claim_binds(
     claim: &ClaimRequest<'_>,
     plan: &ScanPlan,
 ) -> Binds {
-    let free = ended.keys.iter().map(|&(handler, key, _)| (handler, key));
-    let free: HashSet<(i16, i64)> = free.collect();
-    let runs = session.in_flight.runs.keys().copied();
-    let busy = runs.filter(|run| !free.contains(run));
-    let (busy_handlers, busy_keys): (Vec<i16>, Vec<i64>) =
-        busy.chain(session.paused_keys()).unzip();
-    let (keyed_limit, scans) = (plan.keyed_limit(), &plan.handlers);
+    let busy = running_keys(session, ended).chain(session.paused_keys());
+    let (busy_handlers, busy_keys): (Vec<i16>, Vec<i64>) = busy.unzip();
     let continued = || plan.continued.iter();
     let on_handlers = continued().map(|key| session.handlers[key.handler].id);
     let (on_keys, on_after): (Vec<i64>, Vec<i64>) =
         continued().map(|key| (key.key, key.after)).unzip();
-    let slots = scans.iter().map(|scan| int(scan.slots));
-    let (unkeyed_rows, unkeyed_ats, unkeyed_ids) = range_binds(scans, |scan| scan.unkeyed);
-    let (keyed_rows, keyed_ats, keyed_ids) = range_binds(scans, |scan| scan.keyed);
-    binds
+    let slots = plan.handlers.iter().map(|scan| int(scan.slots));
+    let binds = binds
         .bind("late", ended.late.as_slice())
         .bind("run_length", int(claim.run_length.max(1)))
         .bind("run_budget", int(run_budget(claim)))
@@ -307,18 +297,8 @@ fn claim_binds(
         .bind("on_handlers", Vec::from_iter(on_handlers))
         .bind("on_keys", on_keys)
         .bind("on_after", on_after)
-        .bind("limit", int(claim.limit))
-        .bind("handlers", ids_of(session, scans))
-        .bind("slots", Vec::from_iter(slots))
-        .bind("masks", masks_of(session, scans))
-        .bind("unkeyed_rows", unkeyed_rows)
-        .bind("unkeyed_at", unkeyed_ats)
-        .bind("unkeyed_id", unkeyed_ids)
-        .bind("keyed_rows", keyed_rows)
-        .bind("keyed_at", keyed_ats)
-        .bind("keyed_id", keyed_ids)
-        .bind("keyed_limit", int(keyed_limit))
-        .bind("bytes", long(claim.bytes))
+        .bind("slots", Vec::from_iter(slots));
+    scan_binds(binds, session, claim, &plan.handlers, plan.keyed_limit())
 }
 
 /// Returns the next statement number, the binds that all dispatch cycle statements share, and whether the statement

@@ -140,9 +140,12 @@ pub(crate) struct ScanPlan {
     pub(crate) continued: Vec<ContinuedKey>,
     pub(crate) limit: usize,
     pub(crate) now: Timestamp,
-    /// Whether recent cycles found no keyed deliveries, so that the cheaper SQL statement, which claims only deliveries
-    /// without a key, may be enough.
+    /// Whether the last claim found no keyed deliveries.
     pub(crate) only_unkeyed: bool,
+    /// Whether the cycle may try a light claim (rule 8 of `scanner`).
+    pub(crate) may_be_light: bool,
+    /// Whether one of the handlers has ever claimed a key. Other handlers need not pay for lookups of keys.
+    pub(crate) has_claimed_keys: bool,
     /// Whether the keys in `continued` are expected to fill the claim by themselves, so that the cycle can skip the
     /// scan for other ordering keys. It is true initially, and later if the last claim that continued keys took no key
     /// from a scan, and returned at least as many runs as it continued keys, or reached its limit.
@@ -169,9 +172,40 @@ impl ScanPlan {
         self.limit.clamp(KEYED_ROWS.0, KEYED_ROWS.1).max(longest)
     }
 
-    /// Sets the ordering keys that the claim is given by name, such as those whose run has just ended. If they are
-    /// likely to fill a handler's slots or the whole claim, the scan for further keys is skipped.
-    pub(crate) fn continue_keys(&mut self, keys: Vec<ContinuedKey>) {
+    /// The number of keyed rows, across all handlers, at which a light claim declines.
+    pub(crate) fn light_keyed_limit(&self) -> usize {
+        let rows = self
+            .handlers
+            .iter()
+            .filter_map(|scan| Some(scan.keyed?.rows));
+        rows.filter(|&rows| rows > 0).min().unwrap_or(KEYED_ROWS.0)
+    }
+
+    /// Whether this cycle shows that a handler is behind on its keys, so that its next claim should be a full one.
+    pub(crate) fn needs_full(
+        &self,
+        scan: &HandlerScan,
+        found: &HandlerResult,
+        result: &ScanResult,
+    ) -> bool {
+        if result.is_light {
+            return false;
+        }
+        let continues = self.continued.iter().any(|key| key.handler == scan.handler);
+        let is_filled = result.runs() >= self.limit || found.runs() >= scan.slots;
+        let leaves_keys = |keyed: KeyedResult| {
+            keyed.heads > found.keys || keyed.heads == 0 && keyed.owned >= KEYED_ROWS.0
+        };
+        result.hit_byte_limit
+            || result.scans().map(|keyed| keyed.rows).sum::<usize>() >= self.light_keyed_limit()
+            || scan.keys.is_some()
+            || found.scan.is_some_and(leaves_keys)
+            || continues && (is_filled || found.has_followers)
+    }
+
+    /// Skips the scan for further keys where the continued keys are likely to fill a handler's slots or the whole claim.
+    pub(crate) fn skip_needless_scans(&mut self) {
+        let keys = &self.continued;
         let may_fill = self.keys_run_deep && !keys.is_empty();
         for scan in self.handlers.iter_mut().filter(|_| may_fill) {
             let taken = keys
@@ -182,13 +216,6 @@ impl ScanPlan {
                 scan.skip_keyed();
             }
         }
-        self.continued = keys;
-    }
-
-    /// Whether the cycle should use the cheaper statement, which claims only unkeyed deliveries and merely checks
-    /// whether a keyed delivery is due.
-    pub(crate) fn want_only_unkeyed(&self) -> bool {
-        self.only_unkeyed && self.continued.is_empty()
     }
 
     /// Returns the keys in `continued` that the next claim need not look up again, because this claim took all it could
@@ -241,6 +268,8 @@ pub(crate) struct HandlerResult {
     /// Whether one of the claimed keys was discovered by the scan, rather than given to the claim by name
     /// (`ScanPlan::continued`).
     pub(crate) has_new_key: bool,
+    /// Whether a claimed run has several deliveries.
+    pub(crate) has_followers: bool,
     pub(crate) scan: Option<KeyedResult>,
 }
 
@@ -250,15 +279,6 @@ impl HandlerResult {
     }
 }
 
-/// Whether a dispatch cycle scanned the keyed deliveries or only checked for them.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) enum KeyedScan {
-    #[default]
-    Scanned,
-    /// The cycle claimed only unkeyed deliveries, and checked whether a keyed one may be due.
-    Probed { is_due: bool },
-}
-
 /// The result of a dispatch cycle's scan plan, across all handlers.
 #[derive(Debug, Default)]
 pub(crate) struct ScanResult {
@@ -266,7 +286,8 @@ pub(crate) struct ScanResult {
     pub(crate) found: Vec<HandlerResult>,
     /// The number of claimable unkeyed deliveries that the scan read, including those that were not claimed.
     pub(crate) unkeyed: usize,
-    pub(crate) keyed: KeyedScan,
+    /// Whether the claim was light. Its keyed scans then reached their ends, and have no [`KeyedResult`].
+    pub(crate) is_light: bool,
     /// Whether deliveries were left unclaimed because the claim reached its byte limit.
     pub(crate) hit_byte_limit: bool,
 }

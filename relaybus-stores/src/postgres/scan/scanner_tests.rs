@@ -3,6 +3,7 @@
 use relaybus::store::LANES;
 
 use super::*;
+use crate::postgres::scan::cursors::FindKeys;
 use crate::postgres::scan::plan::{HandlerResult, ScanRange};
 
 const LIMIT: usize = 100;

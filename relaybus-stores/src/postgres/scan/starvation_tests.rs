@@ -6,8 +6,8 @@ use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use relaybus::clock::Timestamp;
 
 use super::plan::{
-    Capacity, ClaimOptions, ContinuedKey, Cursor, HandlerResult, HandlerScan, KeyedResult,
-    KeyedScan, Pass, ScanPlan, ScanRange, ScanResult,
+    Capacity, ClaimOptions, ContinuedKey, Cursor, HandlerResult, HandlerScan, KeyedResult, Pass,
+    ScanPlan, ScanRange, ScanResult,
 };
 use super::scanner::Scanner;
 
@@ -180,10 +180,8 @@ impl World {
 
     /// Models the claim statement: runs the scan plan, and marks the claimed deliveries as in flight.
     fn claim(&mut self, plan: &ScanPlan) -> ScanResult {
-        let only_unkeyed =
-            plan.want_only_unkeyed() && self.held.iter().all(|id| self.rows[id].key.is_none());
         let mut result = ScanResult::default();
-        let (mut candidates, mut is_due) = (Vec::new(), false);
+        let mut candidates = Vec::new();
         for (index, scan) in plan.handlers.iter().enumerate() {
             let mut found = HandlerResult::default();
             let mut unkeyed = self.rows_in(scan, scan.unkeyed, false);
@@ -192,26 +190,22 @@ impl World {
             let keyed = self.rows_in(scan, scan.keyed, true);
             let owned = |id: &&i64| self.rows[*id].lane < self.lanes;
             let mut keys: Vec<i64> = Vec::new();
-            if only_unkeyed {
-                is_due |= keyed.len() >= 32 || keyed.iter().any(|id| owned(&id));
-            } else {
-                let is_own = |key: &&ContinuedKey| key.handler == scan.handler;
-                keys.extend(plan.continued.iter().filter(is_own).map(|key| key.key));
-                let owned_ids = keyed.iter().filter(owned);
-                keys.extend(owned_ids.filter_map(|id| self.rows[id].key));
-                let mut seen = HashSet::new();
-                keys.retain(|&key| seen.insert(key));
-                let heads = keys.iter().filter_map(|&key| self.head(scan.handler, key));
-                let heads: Vec<i64> = heads.collect();
-                found.scan = keyed.last().map(|&last| KeyedResult {
-                    rows: keyed.len(),
-                    owned: keyed.iter().filter(owned).count(),
-                    last: self.cursor(last),
-                    heads: heads.len(),
-                    foreign_keys: 0,
-                });
-                keys = heads;
-            }
+            let is_own = |key: &&ContinuedKey| key.handler == scan.handler;
+            keys.extend(plan.continued.iter().filter(is_own).map(|key| key.key));
+            let owned_ids = keyed.iter().filter(owned);
+            keys.extend(owned_ids.filter_map(|id| self.rows[id].key));
+            let mut seen = HashSet::new();
+            keys.retain(|&key| seen.insert(key));
+            let heads = keys.iter().filter_map(|&key| self.head(scan.handler, key));
+            let heads: Vec<i64> = heads.collect();
+            found.scan = keyed.last().map(|&last| KeyedResult {
+                rows: keyed.len(),
+                owned: keyed.iter().filter(owned).count(),
+                last: self.cursor(last),
+                heads: heads.len(),
+                foreign_keys: 0,
+            });
+            keys = heads;
             let mut both: Vec<(usize, i64)> = unkeyed.into_iter().enumerate().collect();
             both.extend(keys.into_iter().enumerate());
             both.sort_unstable();
@@ -236,8 +230,15 @@ impl World {
             }
             self.held.insert(id);
         }
-        if only_unkeyed {
-            result.keyed = KeyedScan::Probed { is_due };
+        // A light claim has the same outcome, but does not report its keyed scans.
+        let scanned: usize = result.scans().map(|scan| scan.rows).sum();
+        let took_all =
+            |found: &HandlerResult| found.scan.is_none_or(|scan| scan.heads == found.keys);
+        result.is_light = plan.may_be_light
+            && scanned < plan.light_keyed_limit()
+            && result.found.iter().all(took_all);
+        if result.is_light {
+            result.found.iter_mut().for_each(|found| found.scan = None);
         }
         result
     }
@@ -286,8 +287,8 @@ impl World {
             sweep,
         };
         let mut plan = self.search.plan(free.collect(), claim);
-        let keys = self.keys(&mut plan);
-        plan.continue_keys(keys);
+        plan.continued = self.keys(&mut plan);
+        plan.skip_needless_scans();
         let result = if self.is_sweep_blind && plan.pass == Pass::Sweep {
             ScanResult {
                 found: vec![HandlerResult::default(); plan.handlers.len()],

@@ -31,7 +31,7 @@
   SELECT * FROM weighed WHERE before IS NULL OR before < :bytes::bigint
 ), {>recorded}
 SELECT ARRAY(SELECT id FROM done) AS done, {>outcome}, (SELECT count(*) FROM weighed) AS unkeyed, {>is_heavy},
-  {>no_scan}, NULL::boolean AS keyed_due,
+  {>no_scan}, NULL::boolean[] AS due_keys,
 {>no_delivery}
 UNION ALL
 SELECT {>no_summary},

@@ -56,9 +56,6 @@ UPDATE {sessions} s SET turn = :turn, scan_to = greatest(s.scan_to, :now::timest
   RETURNING s.ctid AS tid
 )
 
--- name: unkeyed_cursors
-unnest(:handlers::smallint[], :unkeyed_rows::int[], :unkeyed_at::timestamptz[], :unkeyed_id::bigint[], :masks::bytea[]) AS h(hid, cap, cat, cid, mask)
-
 -- name: due_unkeyed_rows
 FROM {deliveries} d
       WHERE d.handler = h.hid AND NOT d.dead AND d.key IS NULL AND {>due_after_cursor}
@@ -122,7 +119,7 @@ LIMIT :keyed_limit::int
 -- `unkeyed_*` and `keyed_*` give each handler's row limit and cursor. `bytes` limits the total size of the events,
 -- which only the last claimed event may exceed.
 -- binds: owner now turn running done_at done_ids done_claims expiry always late run_length
--- binds: run_budget busy_handlers busy_keys on_handlers on_keys on_after limit handlers slots
+-- binds: run_budget busy_handlers busy_keys on_handlers on_keys on_after slots limit handlers
 -- binds: masks unkeyed_rows unkeyed_at unkeyed_id keyed_rows keyed_at keyed_id keyed_limit bytes
 -- binds: key_marks row_at
 {>completed}{>insert_history}, own AS MATERIALIZED (
@@ -131,7 +128,7 @@ LIMIT :keyed_limit::int
 ), unkeyed AS MATERIALIZED (
   -- unkeyed: the claimable deliveries without a key, ranked within each handler by due time.
   SELECT c.*, row_number() OVER (PARTITION BY c.handler ORDER BY c.available_at, c.id) AS n FROM (
-    SELECT x.* FROM {>unkeyed_cursors}
+    SELECT x.* FROM unnest(:handlers::smallint[], :unkeyed_rows::int[], :unkeyed_at::timestamptz[], :unkeyed_id::bigint[], :masks::bytea[]) AS h(hid, cap, cat, cid, mask)
     CROSS JOIN LATERAL (
       SELECT d.id, d.event_id, d.handler, d.key, d.sequence, d.lane, d.attempts, d.claims, d.available_at, d.size, d.ctid AS tid
       {>due_unkeyed_rows}) x
@@ -201,7 +198,7 @@ LIMIT :keyed_limit::int
   SELECT * FROM weighed WHERE before IS NULL OR before < :bytes::bigint ORDER BY rn, pos
 ), {>recorded}
 SELECT (SELECT array_agg(id) FROM done) AS done, {>outcome}, (SELECT count(*) FROM unkeyed) AS unkeyed, {>is_heavy},
-  k.handlers, k.rows, k.ours, k.ats, k.ids, k.heads, k.strangers, NULL::boolean AS keyed_due,
+  k.handlers, k.rows, k.ours, k.ats, k.ids, k.heads, k.strangers, NULL::boolean[] AS due_keys,
 {>no_delivery}
 FROM (
   SELECT array_agg(y.handler) AS handlers, array_agg(y.rows) AS rows, array_agg(y.ours) AS ours, array_agg(y.available_at) AS ats,
@@ -214,52 +211,70 @@ SELECT {>no_summary},
   k.rn, k.id, k.tid, k.handler, k.key, k.sequence, k.lane, k.attempts, k.claims, k.available_at,
   {>picked_events}
 
--- name: turn_unkeyed
--- A dispatch cycle that claims only unkeyed deliveries, which is far cheaper to plan and run. It is used while no keyed
--- delivery is in flight or known to be due, and reports whether one has become due. `own` lists the deliveries that the
--- session holds or is completing, so that they are not claimed again. It leaves out those before the scan's cursors,
--- which the scan does not read.
--- binds: owner now turn running done_at done_ids done_claims expiry always own limit handlers
--- binds: masks unkeyed_rows unkeyed_at unkeyed_id keyed_handlers keyed_masks keyed_at keyed_id
--- binds: bytes row_at
+-- name: turn_light
+-- A dispatch cycle that is far cheaper to plan and run than `turn`. It claims unkeyed deliveries and, with the part
+-- `keyed`, deliveries that are alone in their key. If `turn` would have to choose among keys or build a longer run, this
+-- statement *declines*: it claims nothing, and `due_keys` is null. Otherwise `due_keys` says of each of `on_keys` whether
+-- its first unclaimed delivery is due, or has a null if there is none. `own` lists the unkeyed deliveries after the
+-- cursors that the session holds or is completing.
+-- binds: owner now turn running done_at done_ids done_claims expiry always own busy_handlers busy_keys
+-- binds: on_handlers on_keys limit handlers masks unkeyed_rows unkeyed_at unkeyed_id keyed_rows keyed_at keyed_id
+-- binds: keyed_limit bytes row_at
 WITH done AS (
   -- done: deletes the completed deliveries whose fencing tokens are still valid.
   {>delete_done}
   RETURNING d.id{#history}, d.event_id, d.handler, d.attempts, d.available_at{/history}
-){>insert_history}, own AS MATERIALIZED (
-  -- own: the deliveries that this session holds or is completing, which must not be claimed again.
+){>insert_history}, own AS NOT MATERIALIZED (
   SELECT unnest(:own::bigint[]) AS id
-), weighed AS MATERIALIZED (
-  -- weighed: the claimable deliveries, each with the total size of the events before it.
-  SELECT c.*, sum(c.size) OVER (ROWS BETWEEN UNBOUNDED PRECEDING AND 1 PRECEDING) AS before FROM (
-    SELECT x.* FROM {>unkeyed_cursors}
-    CROSS JOIN LATERAL (
-      SELECT d.id, d.event_id, d.handler, d.lane, d.attempts, d.claims, d.available_at, d.size, d.ctid AS tid
-      {>due_unkeyed_rows}) x
-    LIMIT :limit::int) c
+), seen AS MATERIALIZED (
+  -- seen: the due deliveries after the cursors, each with what to do about it. Subscripts cost less than a wider `unnest`.
+  (SELECT x.*, 'take' AS step FROM (
+    SELECT hid, (:unkeyed_rows::int[])[n] AS cap, (:unkeyed_at::timestamptz[])[n] AS cat, (:unkeyed_id::bigint[])[n] AS cid, (:masks::bytea[])[n] AS mask
+    FROM unnest(:handlers::smallint[]) WITH ORDINALITY AS a(hid, n) OFFSET 0) h
+  CROSS JOIN LATERAL (
+    SELECT d.id, d.event_id, d.handler, d.key, d.sequence, d.lane, d.attempts, d.claims, d.available_at, d.size, d.ctid AS tid
+    {>due_unkeyed_rows}) x
+  LIMIT :limit::int)
+  UNION ALL
+  (SELECT u.*, CASE WHEN get_bit((:masks::bytea[])[h.n], u.lane) = 0 THEN 'skip'{^keyed} ELSE 'decline'{/keyed}{#keyed}
+    WHEN u.id = ANY(:done_ids::bigint[]) THEN 'skip'
+    WHEN array_positions(:busy_keys::bigint[], u.key) && array_positions(:busy_handlers::smallint[], u.handler) THEN 'skip'
+    ELSE (
+      -- o: the key's first other delivery, if it has one.
+      SELECT CASE {#revised}WHEN {>parked_at} < least(o.sequence, u.sequence) THEN 'skip' {/revised}WHEN o.sequence IS NULL THEN 'take'
+        WHEN o.sequence < u.sequence AND o.available_at > :now::timestamptz THEN 'skip' ELSE 'decline' END
+      FROM (SELECT) one LEFT JOIN (
+        SELECT o.sequence, o.available_at FROM {deliveries} o
+        WHERE o.handler = u.handler AND o.key = u.key AND NOT o.dead AND o.id <> u.id AND (o.sequence > u.sequence OR o.id <> ALL(:done_ids::bigint[]))
+        ORDER BY o.sequence LIMIT 1) o ON true){/keyed} END
+  FROM unnest(:handlers::smallint[]) WITH ORDINALITY AS h(hid, n)
+  CROSS JOIN LATERAL (
+    SELECT d.id, d.event_id, d.handler, d.key, d.sequence, d.lane, d.attempts, d.claims, d.available_at, d.size, d.ctid FROM {deliveries} d
+    WHERE d.handler = h.hid AND NOT d.dead AND d.key IS NOT NULL AND d.available_at <= :now::timestamptz
+      AND (d.available_at, d.id) > ((:keyed_at::timestamptz[])[h.n], (:keyed_id::bigint[])[h.n])
+    ORDER BY d.available_at, d.id LIMIT (:keyed_rows::int[])[h.n]) u
+  LIMIT :keyed_limit::int)
+), verdict AS MATERIALIZED (
+  -- verdict: whether the keyed scan was complete, and all that can be claimed fits the limits.
+  SELECT count(*) FILTER (WHERE step = 'take') AS picks, (bool_or(step = 'decline') OR count(key) >= :keyed_limit::int
+    OR count(*) FILTER (WHERE step = 'take') > :limit::int OR sum(size) FILTER (WHERE step = 'take') >= :bytes::bigint) IS NOT TRUE AS accepts
+  FROM seen
 ), picked AS MATERIALIZED (
-  -- picked: the deliveries to claim. A delivery is taken if the events before it total less than `bytes`, so the last
-  -- event may cross that limit. Events of at most 4096 bytes have no stored `size`, and do not count toward the total.
-  SELECT * FROM weighed WHERE before IS NULL OR before < :bytes::bigint
+  SELECT * FROM seen WHERE step = 'take' AND (SELECT accepts FROM verdict)
 ), {>recorded}
-SELECT ARRAY(SELECT id FROM done) AS done, {>outcome}, (SELECT count(*) FROM weighed) AS unkeyed, {>is_heavy},
+SELECT ARRAY(SELECT id FROM done) AS done, (SELECT turn FROM place) AS turn, (SELECT tid FROM rec) AS recorded,
+  CASE WHEN accepts THEN picks ELSE 0 END AS picks, 0::bigint AS unkeyed, false AS heavy,
   {>no_scan},
-  -- Reports whether a keyed delivery may be due, which this statement cannot claim. It checks only the first 32 due
-  -- keyed deliveries of each handler. If all 32 are in other sessions' lanes, it still reports true, so that the next
-  -- cycle scans further with the statement `turn`, which claims both kinds.
-  EXISTS (
-    SELECT 1 FROM unnest(:keyed_handlers::smallint[], :keyed_masks::bytea[], :keyed_at::timestamptz[], :keyed_id::bigint[]) AS h(hid, mask, cat, cid)
-    CROSS JOIN LATERAL (
-      SELECT bool_or(get_bit(h.mask, y.lane) <> 0) OR count(*) = 32 AS due FROM (
-        SELECT d.lane FROM {deliveries} d
-        WHERE d.handler = h.hid AND NOT d.dead AND d.key IS NOT NULL AND d.available_at <= :now::timestamptz
-          AND (d.available_at, d.id) > (h.cat, h.cid)
-        ORDER BY d.available_at, d.id LIMIT 32) y) x
-    WHERE x.due) AS keyed_due,
+  CASE WHEN accepts THEN {^keyed}'{}'::boolean[]{/keyed}{#keyed}ARRAY(
+    SELECT (SELECT d.available_at <= :now::timestamptz FROM {deliveries} d
+      WHERE d.handler = (:on_handlers::smallint[])[k.n] AND d.key = k.key AND NOT d.dead AND d.id <> ALL(:running::bigint[]) AND d.id <> ALL(:done_ids::bigint[])
+      ORDER BY d.sequence LIMIT 1)
+    FROM unnest(:on_keys::bigint[]) WITH ORDINALITY AS k(key, n) ORDER BY k.n){/keyed} END AS due_keys,
 {>no_delivery}
+FROM verdict
 UNION ALL
 SELECT {>no_summary},
-  k.id, k.id, k.tid, k.handler, NULL, NULL, k.lane, k.attempts, k.claims, k.available_at,
+  k.id, k.id, k.tid, k.handler, k.key, k.sequence, k.lane, k.attempts, k.claims, k.available_at,
   {>picked_events}
 
 -- name: settle_turn

@@ -12,7 +12,7 @@
 //!
 //! The store cannot observe the commit of a transaction that the application manages. There the `NOTIFY` has to be part
 //! of the transaction. To keep the server-wide lock from slowing all commits, only some of these transactions include
-//! one: at most one per process and [`NOTIFY_INTERVAL`], and only a few at a time on the server (`notify` in
+//! one: on average one per process and [`NOTIFY_INTERVAL`], and only a few at a time on the server (`notify` in
 //! `sql/append.sql`). The others can therefore share a WAL flush, and the store sends their notification itself. It
 //! does not know when they commit, so it repeats the notification for a minute (`repeats`).
 //!
@@ -30,7 +30,7 @@
 mod repeats;
 
 use std::hash::{BuildHasher as _, RandomState};
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicU8, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, Weak};
 use std::time::Duration;
 
@@ -54,6 +54,9 @@ use crate::waking::{Listeners, WakeTargets};
 /// The minimum interval between two `NOTIFY`s from the background task that wakes other processes. The wake-ups in
 /// between are merged into one.
 const NOTIFY_INTERVAL: Duration = Duration::from_millis(10);
+/// How many transactions of the application may notify in quick succession. Random arrivals are often close together
+/// even at a low rate, and the repeats for each transaction that may not notify cause empty claims.
+const NOTIFY_BURST: u8 = 3;
 /// How long the listening connection may be silent before it is tested.
 const SILENCE_TIMEOUT: Duration = Duration::from_secs(30);
 /// The wait between two tries to reopen the connection that listens for notifications and holds the liveness lock.
@@ -87,9 +90,9 @@ struct Remote {
     has_pending: Arc<Notify>,
     pending: Arc<Mutex<Pending>>,
     sender: Mutex<Option<AbortOnDrop>>,
-    /// Whether the next transaction of the application that publishes may try to include a `NOTIFY`. PostgreSQL
-    /// serializes the commits of notifying transactions, so only one per [`NOTIFY_INTERVAL`] may.
-    notify_permit: Arc<AtomicBool>,
+    /// How many more transactions of the application may try to include a `NOTIFY`. The sending task adds one permit per
+    /// [`NOTIFY_INTERVAL`], up to [`NOTIFY_BURST`].
+    notify_permits: Arc<AtomicU8>,
 }
 
 /// The handlers and lanes that the next notification will wake.
@@ -130,7 +133,7 @@ impl Wakeups {
             has_pending: Arc::default(),
             pending: Arc::default(),
             sender: Mutex::default(),
-            notify_permit: Arc::new(AtomicBool::new(true)),
+            notify_permits: Arc::new(AtomicU8::new(NOTIFY_BURST)),
         });
         let (listen_task, starting) = (Mutex::default(), tokio::sync::Mutex::default());
         Self {
@@ -177,13 +180,15 @@ impl Wakeups {
     }
 
     /// Whether a transaction of the application may try to include a `NOTIFY` now. PostgreSQL serializes the commits of
-    /// notifying transactions, so this returns `true` only once per [`NOTIFY_INTERVAL`].
+    /// notifying transactions, so this returns `true` only once per [`NOTIFY_INTERVAL`] on average.
     pub(super) fn take_notify_permit(&self) -> bool {
         self.remote.as_ref().is_some_and(|remote| {
-            let may = remote.notify_permit.swap(false, Ordering::AcqRel);
+            let take = |left: u8| left.checked_sub(1);
+            let may = remote
+                .notify_permits
+                .fetch_update(Ordering::AcqRel, Ordering::Acquire, take)
+                .is_ok();
             if may {
-                // The permit is now used up. Wake the task that sends notifications, which restores the permit after
-                // `NOTIFY_INTERVAL`.
                 self.wake_sender(remote);
             }
             may
@@ -210,7 +215,7 @@ impl Wakeups {
                 link: Arc::clone(&self.link),
                 has_pending: Arc::clone(&remote.has_pending),
                 pending: Arc::clone(&remote.pending),
-                notify_permit: Arc::clone(&remote.notify_permit),
+                notify_permits: Arc::clone(&remote.notify_permits),
             };
             *sender = Some(spawn(task.run()));
         }
@@ -236,7 +241,7 @@ struct Sending {
     link: Arc<ServerLink>,
     has_pending: Arc<Notify>,
     pending: Arc<Mutex<Pending>>,
-    notify_permit: Arc<AtomicBool>,
+    notify_permits: Arc<AtomicU8>,
 }
 
 fn payload(tag: &str, targets: &WakeTargets) -> String {
@@ -311,7 +316,13 @@ impl Sending {
                 self.send(&mut connection, &payload(tag, &targets)).await;
             }
             sleep(NOTIFY_INTERVAL).await;
-            self.notify_permit.store(true, Ordering::Release);
+            let add = |left: u8| (left < NOTIFY_BURST).then_some(left + 1);
+            let before = self
+                .notify_permits
+                .fetch_update(Ordering::AcqRel, Ordering::Acquire, add);
+            if before.is_ok_and(|left| left + 1 < NOTIFY_BURST) {
+                self.has_pending.notify_one();
+            }
         }
     }
 }

@@ -42,6 +42,7 @@ impl DispatchLoop {
 
     fn settled(&mut self, failure: PendingFailure, answer: Settled) {
         let handler = &failure.settlement.lease.handler;
+        self.in_flight.set_caught_up(handler, false);
         match failure.settlement.verdict {
             Verdict::Release => {
                 self.planner.rewind(Some(handler));

@@ -274,6 +274,11 @@ impl DispatchLoop {
         } else {
             Left::Nothing
         };
+        if turn.wakes_by_name && left == Left::Nothing {
+            for handler in &turn.caught_up {
+                self.in_flight.set_caught_up(handler, true);
+            }
+        }
         self.release_surplus(&mut turn.runs);
         match &mut self.gathered {
             Some(gathered) => {
@@ -307,14 +312,19 @@ impl DispatchLoop {
                 reports::completed(&self.engine, pending.info());
             } else {
                 reports::lost(&self.engine.observers, pending.info());
+                self.in_flight
+                    .set_caught_up(&pending.completed.lease.handler, false);
             }
             match pending.waits {
                 Some(run) if is_durable => self.go_on(run),
                 Some(run) => self.break_off(run),
                 // The slot of a chained run was free before; its key is free now.
                 None if pending.frees_its_key() => {
-                    self.timer.made_room();
-                    self.planner.unblock(&pending.completed.lease.handler);
+                    let handler = &pending.completed.lease.handler;
+                    if !self.in_flight.needs_no_claim_after(handler) {
+                        self.timer.made_room();
+                    }
+                    self.planner.unblock(handler);
                 }
                 None => {}
             }

@@ -5,7 +5,7 @@
 //!
 //! - *A wake-up arrives during a claim.* The dispatcher takes it after the response, so it reopens the handler.
 //! - *A wake-up arrives, or a key becomes free, between the claims of a series*, each of which says that more may be due. The store may be
-//!   visiting the handlers in turn, and may have passed this one. So the handler gets another claim after the series.
+//!   visiting handlers or deliveries in turn, and may have passed this one. So the handler gets another claim after the series.
 //! - *A retry or a postponement of this dispatcher becomes due.* The first claim after that time includes its handler.
 //! - *A delayed event becomes due, or a wake-up is lost.* The next sweep reopens all handlers.
 
@@ -21,7 +21,7 @@ const MIN_STEP: u64 = 4_096;
 #[derive(Debug, Default)]
 pub(super) struct Scope {
     dry: HashSet<HandlerId>,
-    /// Whether a series of claims for several handlers is in progress.
+    /// Whether a series of claims is in progress.
     is_in_series: bool,
     /// The handlers that were woken during that series. `None` stands for all.
     woken: HashSet<Option<HandlerId>>,
@@ -80,7 +80,7 @@ impl Scope {
             return false;
         }
         let has_more = turn.more || turn.full;
-        self.is_in_series = has_more && (self.is_in_series || handlers.len() > 1);
+        self.is_in_series = has_more;
         if has_more {
             return false;
         }
@@ -130,6 +130,21 @@ mod tests {
             scope.wake_for_retries(at(millis));
             assert_eq!([A, B].map(|id| scope.is_dry(&id)), dry);
         }
+    }
+
+    #[test]
+    fn a_wake_up_during_consecutive_claims_for_one_handler_is_repeated_too() {
+        let mut scope = Scope::default();
+        let repeats = [true, false].map(|more| {
+            scope.wake(Some(&A));
+            let turn = Turn {
+                more,
+                wakes_by_name: true,
+                ..Turn::default()
+            };
+            scope.claimed(&[HandlerSlots::new(A, 1)], &turn)
+        });
+        assert_eq!(repeats, [false, true]);
     }
 
     #[test]
