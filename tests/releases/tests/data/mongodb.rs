@@ -41,6 +41,11 @@ async fn data_of_0_7_0_survives_the_upgrade() {
     check("0.7.0").await;
 }
 
+#[tokio::test]
+async fn data_of_0_8_0_survives_the_upgrade() {
+    check("0.8.0").await;
+}
+
 async fn check(release: &str) {
     let server = SERVICE.shared().unwrap();
     let upgraded = empty(&server, release, "upgraded").await;

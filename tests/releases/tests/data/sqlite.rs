@@ -53,6 +53,11 @@ async fn data_of_0_7_0_survives_the_upgrade() {
     check("0.7.0").await;
 }
 
+#[tokio::test]
+async fn data_of_0_8_0_survives_the_upgrade() {
+    check("0.8.0").await;
+}
+
 async fn check(release: &str) {
     let folder = tempfile::tempdir().unwrap();
     let [upgraded, fresh] = ["upgraded.db", "fresh.db"].map(|name| folder.path().join(name));
