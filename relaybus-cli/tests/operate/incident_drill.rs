@@ -154,6 +154,11 @@ impl Evening {
         });
     }
 
+    pub(crate) fn is_on_mongodb(&self) -> bool {
+        let mut variables = self.variables.iter();
+        variables.any(|(name, value)| *name == "DATABASE_URL" && value.starts_with("mongodb"))
+    }
+
     pub(crate) fn dead(&self) -> u64 {
         self.runtime.block_on(self.bus.statistics()).unwrap().dead
     }

@@ -193,8 +193,8 @@ pub(crate) fn retries_are_shown_and_mended(evening: &Evening) {
     });
     is_back.store(true, SeqCst);
     evening.sh(0, "relaybus run-now partner.notify --yes");
-    // A retry that becomes due during `run-now` can run twice. The spread makes one due every 31 s.
-    let became_due = spread_at.elapsed().as_secs() / 31;
+    // Only on MongoDB, a retry that becomes due during `run-now` can run twice. The spread makes one due every 31 s.
+    let repeats = u64::from(evening.is_on_mongodb()) * spread_at.elapsed().as_secs() / 31;
     counts(0, 110, 230);
     says(
         evening,
@@ -204,7 +204,7 @@ pub(crate) fn retries_are_shown_and_mended(evening: &Evening) {
     );
     evening.runtime.block_on(bus.stop()).unwrap();
     let calls: u64 = handled.lock().unwrap().values().sum();
-    assert!(calls <= 230 + became_due, "{calls} calls");
+    assert!(calls <= 230 + repeats, "{calls} calls");
 }
 
 fn with_refused_payments() -> Evening {

@@ -33,6 +33,7 @@ pub struct Report {
     figures: Figures,
     deeds: Deeds,
     timers: timers::Ends,
+    longest_dead_session: Option<Duration>,
     drained: Duration,
 }
 
@@ -54,6 +55,9 @@ impl fmt::Display for Report {
         )?;
         writeln!(f, "the operator changed {:?}", self.deeds.changed)?;
         writeln!(f, "timers: {:?}", self.timers)?;
+        if let Some(longest) = self.longest_dead_session {
+            writeln!(f, "dead sessions were removed within {longest:?}")?;
+        }
         write!(
             f,
             "{}; drained in {:.1} s",
@@ -114,7 +118,11 @@ async fn run_in<B: Base>(settings: &Settings, folder: &Path) -> Result<Report, B
     drain::<B>(&mut fleet, &operator, folder, settings.seed).await?;
     let drained = began.elapsed();
     let mut faults = std::mem::take(&mut fleet.faults);
-    let evidence = Evidence::collect::<B>(folder, settings, PUBLISHERS).await?;
+    let longest_dead_session = B::longest_dead_session(&server);
+    let evidence = Evidence {
+        longest_dead_session,
+        ..Evidence::collect::<B>(folder, settings, PUBLISHERS).await?
+    };
     let (found, figures) = verdict::judge(&evidence);
     faults.extend(found);
     let deeds: Deeds = operator.deeds().unwrap_or_else(|error| {
@@ -138,6 +146,7 @@ async fn run_in<B: Base>(settings: &Settings, folder: &Path) -> Result<Report, B
         figures,
         deeds,
         timers,
+        longest_dead_session,
         drained,
     })
 }

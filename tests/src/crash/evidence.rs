@@ -67,6 +67,8 @@ pub(super) struct Evidence {
     pub(super) integrity: String,
     /// The time limit for a takeover that no other fault delays, or `None` if it is not checked.
     pub(super) longest_takeover: Option<Duration>,
+    /// See [`Base::longest_dead_session`].
+    pub(super) longest_dead_session: Option<Duration>,
     pub(super) lease: Duration,
     /// See [`Base::CONFLICTS`].
     pub(super) conflicts: bool,

@@ -102,6 +102,7 @@ pub(super) fn judge(evidence: &Evidence) -> (Vec<String>, Figures) {
     judge.figures.dead = evidence.dead.len();
     judge.figures.takeovers.sort_unstable();
     judge.takeovers();
+    judge.dead_sessions();
     (judge.faults, judge.figures)
 }
 
@@ -208,7 +209,8 @@ impl<'a> Judge<'a> {
     }
 
     /// The time from the fault at journal line `from` until `restart` at line `to`. If the new owner started older events
-    /// meanwhile, the delivery was queued behind them, and the time counts from the last of those starts.
+    /// meanwhile, the delivery was queued behind them, and the time counts from the last of those starts. A backlog can
+    /// thus hide a late takeover from this measurement, but not from [`Self::dead_sessions`].
     fn takeover_micros(&self, from: usize, to: usize, restart: &Start) -> u64 {
         let journal = &self.evidence.journal;
         let position = |start: &Start| {
@@ -240,6 +242,18 @@ impl<'a> Judge<'a> {
             self.fault(format!(
                 "half of the takeovers took longer than {limit:?}, up to {most:?} and more"
             ));
+        }
+    }
+
+    /// Checks that the workers removed every dead session in time.
+    fn dead_sessions(&mut self) {
+        let evidence = self.evidence;
+        match evidence.longest_dead_session.zip(evidence.longest_takeover) {
+            Some((Duration::ZERO, _)) => self.fault("no session was observed".to_owned()),
+            Some((longest, limit)) if longest > limit => self.fault(format!(
+                "a session still existed {longest:?} after its last renewal, but the limit is {limit:?}"
+            )),
+            _ => {}
         }
     }
 

@@ -364,6 +364,19 @@ fn slow_takeovers_are_detected() {
 }
 
 #[test]
+fn a_late_or_unmeasured_removal_of_dead_sessions_is_detected() {
+    for (seconds, wanted) in [
+        (7, "after its last renewal"),
+        (0, "no session was observed"),
+    ] {
+        expect(wanted, |e| {
+            e.longest_takeover = Some(std::time::Duration::from_secs(6));
+            e.longest_dead_session = Some(std::time::Duration::from_secs(seconds));
+        });
+    }
+}
+
+#[test]
 fn a_late_restart_is_accepted_only_behind_older_events_or_after_a_backoff() {
     // Just before the restart of the key's fourth event, the new owner starts its `other`th event.
     for (other, attempt, is_reported) in [(5, 1, true), (1, 1, false), (5, 2, false)] {

@@ -9,6 +9,8 @@ use relaybus::{BoxError, bus::RelayBusBuilder, store::EventStore};
 
 use super::Settings;
 
+#[cfg(feature = "postgres")]
+mod dead_sessions;
 #[cfg(feature = "mongodb")]
 mod mongodb;
 #[cfg(feature = "postgres")]
@@ -48,8 +50,8 @@ pub trait Base: EventStore + Sized {
     type Connection: HandleOf<Self::Family>;
     /// The database server of one test run, if the store needs one.
     type Server: Send;
-    /// The time limit from a worker's death until its deliveries start elsewhere, if no other fault intervenes. `None`
-    /// disables this check.
+    /// The time limit from a worker's death until its deliveries start elsewhere, if no other fault intervenes. It also
+    /// limits [`Self::longest_dead_session`]. `None` disables both checks.
     const LONGEST_TAKEOVER: Option<Duration>;
     /// Length of a worker's lease.
     const LEASE: Duration = super::LEASE;
@@ -69,6 +71,11 @@ pub trait Base: EventStore + Sized {
     /// # Errors
     /// When the server does not recover.
     fn restart(server: &mut Self::Server, rng: &mut fastrand::Rng) -> Result<bool, BoxError>;
+
+    /// The longest time for which a session has existed without renewing its lease, if the test measures it.
+    fn longest_dead_session(_server: &Self::Server) -> Option<Duration> {
+        None
+    }
 
     /// Opens the store of a test run.
     fn open(folder: &Path, seed: u64) -> impl Future<Output = Result<Self, BoxError>> + Send;

@@ -11,6 +11,7 @@ use sqlx::postgres::{PgConnectOptions, PgConnection};
 use sqlx::{AssertSqlSafe, ConnectOptions as _, Connection as _, Row as _};
 
 use super::super::{LEASE, POLL, Settings, features, handlers};
+use super::dead_sessions::DeadSessions;
 use super::{ADDRESS, Base, Tables, address};
 
 const TABLES: &str = "CREATE TABLE business (number bigserial PRIMARY KEY, name text NOT NULL UNIQUE, key text);
@@ -29,6 +30,7 @@ const SLOWNESS: Duration = Duration::from_secs(3 + 2 * LEASE.as_secs());
 /// The server of a test run. It stops when the run or the test process ends.
 #[derive(Debug)]
 pub struct Server {
+    dead_sessions: DeadSessions,
     cluster: Cluster,
     _keeper: cluster::Keeper,
 }
@@ -59,6 +61,7 @@ impl Base for PostgresStore {
         let cluster = Cluster::create(programs, &folder.join("server"), SETTINGS)?;
         let server = Server {
             _keeper: cluster.keeper()?,
+            dead_sessions: DeadSessions::watch(cluster.url())?,
             cluster,
         };
         server.cluster.start()?;
@@ -87,6 +90,10 @@ impl Base for PostgresStore {
         std::thread::sleep(Duration::from_millis(rng.u64(0..1500)));
         server.cluster.start()?;
         Ok(true)
+    }
+
+    fn longest_dead_session(server: &Server) -> Option<Duration> {
+        Some(server.dead_sessions.longest())
     }
 
     async fn open(folder: &Path, seed: u64) -> Result<Self, BoxError> {
