@@ -62,6 +62,9 @@ jobs:
       - run: rustup toolchain install
       - uses: Swatinem/rust-cache@v2
       - run: cargo test --locked --no-fail-fast
+      # These packages need no server either, but plain `cargo test` leaves them out to stay short.
+      - run: cargo test --locked --no-fail-fast -p relaybus-releases -p relaybus-testing -p relaybus-web
+        if: ${{ !cancelled() }}
 
   advisories:
     runs-on: ubuntu-latest

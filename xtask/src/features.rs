@@ -9,14 +9,16 @@ use crate::Outcome;
 use crate::test_command::finished;
 use crate::workspace::{cargo, metadata, packages};
 
-/// Checks that no build depends on a database client that it has not enabled.
+/// Checks that no build depends on a database client that it has not enabled, and that plain `cargo test` enables every
+/// feature of the core.
 pub(crate) fn check_dependencies() -> Outcome {
     let postgres_only: &str = "--package relaybus-stores --no-default-features \
         --features deadpool-postgres-0_15,diesel-2,diesel-async-0_10,sea-orm-2,sqlx-0_8 \
         --features deadpool-postgres-0_14,diesel-async-0_9,sea-orm-1 --edges no-dev";
     require_absent(postgres_only, &["libsqlite3-sys"])?;
     // Without arguments, these are the packages of plain `cargo test`.
-    require_absent("", &["diesel", "sea-orm", "tokio-postgres"])
+    require_absent("", &["diesel", "sea-orm", "tokio-postgres"])?;
+    require_every_core_feature()
 }
 
 pub(crate) fn lint() -> Outcome {
@@ -45,15 +47,30 @@ pub(crate) fn lint() -> Outcome {
     Ok(format!("{} choices of features", choices.len()))
 }
 
-/// Fails if the build that `arguments` select depends on one of `packages`.
-fn require_absent(arguments: &str, packages: &[&str]) -> Outcome {
+/// Only plain `cargo test` runs the core's tests, so the tests of a feature that it lacks would run nowhere.
+fn require_every_core_feature() -> Outcome {
+    let roots: &str = "--depth 0 --format {p}:{f}";
+    let core: String = tree(&format!("{roots} --package relaybus --all-features"))?;
+    if tree(roots)?.lines().any(|line| line == core.trim()) {
+        return Ok(String::new());
+    }
+    Err("plain `cargo test` lacks a feature of `relaybus`: enable it in a default member".into())
+}
+
+/// The output of `cargo tree`.
+fn tree(arguments: &str) -> Outcome {
     let mut command = cargo();
     command.args(["tree", "--prefix", "none"]);
     let output = command.args(arguments.split_whitespace()).output()?;
     if !output.status.success() {
         return Err(String::from_utf8_lossy(&output.stderr).into());
     }
-    let tree: String = String::from_utf8(output.stdout)?;
+    Ok(String::from_utf8(output.stdout)?)
+}
+
+/// Fails if the build that `arguments` select depends on one of `packages`.
+fn require_absent(arguments: &str, packages: &[&str]) -> Outcome {
+    let tree: String = tree(arguments)?;
     let mut names = tree.lines().filter_map(|line| line.split(' ').next());
     match names.find(|name| packages.contains(name)) {
         Some(name) => Err(format!("`cargo tree {arguments}` must not contain `{name}`").into()),

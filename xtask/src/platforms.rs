@@ -10,7 +10,7 @@ use relaybus_servers::{Folder, is_root, tools};
 use serde_json::Value;
 
 use crate::tally::Tally;
-use crate::test_command::{counted, finished};
+use crate::test_command::{counted, finished, with_large_inputs};
 use crate::{Outcome, child, workspace};
 
 const MSRV: &str = env!("CARGO_PKG_RUST_VERSION");
@@ -21,6 +21,8 @@ const FEATURES: &str = "relaybus/cron,relaybus-testing/schema,relaybus-web/prome
     relaybus-transports/kafka,relaybus-transports/rabbitmq-tls";
 /// The examples that handle signals.
 const EXAMPLES: [&str; 2] = ["mail-outbox", "shop"];
+/// The packages that the GitHub workflow tests on macOS and Windows, in addition to those of plain `cargo test`.
+const ALSO_TESTED: [&str; 3] = ["relaybus-releases", "relaybus-testing", "relaybus-web"];
 const TESTS: [&str; 2] = ["codec", "sqlite"];
 /// The soft limit of open files on macOS, and the stack of the main thread on Windows.
 const LIMITS: &str = "ulimit -Sn 256 && ulimit -s 1024";
@@ -31,6 +33,8 @@ pub(crate) fn run(tally: &mut Tally) -> Outcome {
     let toolchain = tools::conda_with("rust", &libraries, MSRV)?;
     // Without a package, Cargo selects the members and features of plain `cargo test`.
     finished(check(&toolchain).arg("--all-targets"))?;
+    let packages = ALSO_TESTED.map(|name| format!("--package={name}"));
+    finished(check(&toolchain).arg("--all-targets").args(packages))?;
     check_published(&toolchain)?;
     run_in_clone(&toolchain, tally)
 }
@@ -99,6 +103,7 @@ fn run_in_clone(toolchain: &Path, tally: &mut Tally) -> Outcome {
     let program = |name: &str| {
         let mut command = restricted(folder.path().join(name));
         command.current_dir(&clone).env("TMPDIR", &link);
+        with_large_inputs(&mut command);
         command
     };
     // The quickstart checks its own result.

@@ -16,7 +16,7 @@ use serde_json::Value;
 
 use crate::steps::seconds;
 use crate::tally::Tally;
-use crate::test_command::{counted, of_everything, succeeded};
+use crate::test_command::{counted, of_everything, succeeded, with_large_inputs};
 use crate::{Outcome, child, cpu, workspace};
 
 /// How many suites run at once.
@@ -33,10 +33,8 @@ const SLOWEST: [&str; 9] = [
     "crash",
     "operate",
 ];
-/// Test targets of default members that have more tests when every feature is enabled.
-const EXTENDED_BY_FEATURES: [&str; 3] = ["api", "data", "http"];
-/// Plain `cargo test` has already run the unit and doc tests of these packages with all their features.
-const TESTED_ALREADY: [&str; 4] = ["--exclude", "relaybus", "--exclude", "relaybus-testing"];
+/// Plain `cargo test` has already run the tests of this package with all its features.
+const TESTED_ALREADY: [&str; 2] = ["--exclude", "relaybus"];
 /// Libraries without unit tests, for which `--lib` would link an empty test program even with `test = false`. A few others
 /// have none either, but excluding them would change the features of dependencies and compile those again.
 const WITHOUT_UNIT_TESTS: [&str; 10] = [
@@ -96,6 +94,25 @@ const GATED: &[(&str, &str, &str)] = &[
     ("drills", "features", "mongodb::"),
     ("drills", "features", "postgres::the_simulation_"),
     ("behaviour", "regressions", ""),
+];
+
+/// The tests of [`GATED`] that the full suite runs too, so that it uses every feature once, as (test target, test name
+/// filter). Each row is a suite of its own, and therefore fails if its filter matches no test.
+const SMOKE_TESTS: &[(&str, &str)] = &[
+    ("commands", "catalog::a_breaking_change_fails_"),
+    ("clients", "_work_on_a_direct_connection"),
+    ("kafka", "security::"),
+    ("operate", "_the_cause_of_each_incident_on_postgres"),
+    ("operate", "browser::dashboard_pages_update_live"),
+    ("features", "_loses_no_event_in_any_deployment_order"),
+    ("features", "mongodb::global_concurrency_and_global_rate_"),
+    ("mongodb", "sharded::a_batch_reaches_a_shard_"),
+    ("mail", "sealing::an_encrypted_reset_link_"),
+    ("lab", "command_line::the_lab_passes_on_postgres"),
+    ("quickstart", "postgres::a_later_run_imports_"),
+    ("quickstart", "mongodb::the_final_check_detects_"),
+    ("quickstart", "metrics::prometheus_answers_"),
+    ("commands", "catalog::schemas_are_exported_"),
 ];
 
 /// Returns the suites that run in `cargo xtask release <part>` instead of `cargo xtask test`.
@@ -162,6 +179,9 @@ pub(crate) fn build() -> Outcome {
     for name in remaining_targets(&metadata) {
         command.args(["--test", &name]);
     }
+    for (target, _) in SMOKE_TESTS {
+        command.args(["--test", target]);
+    }
     succeeded(&mut command)?;
     let mut unit_tests: Command = Suite::new("build", &unit_targets(&metadata)).command;
     succeeded(unit_tests.arg("--no-run"))
@@ -180,6 +200,10 @@ pub(crate) fn remaining() -> Result<Vec<Suite>, Box<dyn Error>> {
         .iter()
         .map(|name| Suite::ungated(name, &[]))
         .collect();
+    let smoke_tests = SMOKE_TESTS
+        .iter()
+        .map(|(target, filter)| Suite::only(target, filter));
+    suites.splice(SLOWEST.len()..SLOWEST.len(), smoke_tests);
     suites.insert(SLOWEST.len(), Suite::new("doc tests", &["--doc"]));
     suites.insert(
         SLOWEST.len(),
@@ -237,22 +261,21 @@ impl Servers {
         });
         let mut ended: Vec<Ended> = ended.into_inner().unwrap_or_else(PoisonError::into_inner);
         ended.sort_by_key(|one| std::cmp::Reverse(one.cpu));
-        println!("\n{:<24}{:>10}{:>10}", "suite", "elapsed", "CPU");
+        println!("\n{:>10}{:>10}  suite", "elapsed", "CPU");
         let mut failures: Vec<String> = Vec::new();
         for one in ended {
             println!(
-                "{:<24}{:>10}{:>10}",
-                one.name,
+                "{:>10}{:>10}  {}",
                 seconds(one.took),
-                seconds(one.cpu)
+                seconds(one.cpu),
+                one.name
             );
             tally.add(one.tally);
             failures.extend(one.failure.map(|error| format!("{}: {error}", one.name)));
         }
         for (name, process) in self.shared.processes() {
             println!(
-                "{:<34}{:>10}",
-                format!("shared {name} server"),
+                "{:>20}  shared {name} server",
                 seconds(cpu::of_tree(&[process]))
             );
         }
@@ -285,7 +308,7 @@ fn run_one(mut suite: Suite, variables: &[(&str, &str)], servers: &[u32]) -> End
     let (mut tally, mut cpu): (Tally, Duration) = Default::default();
     let outcome: Outcome = (|| {
         fs::create_dir_all(folder)?;
-        let finished = child::run_logged(&mut suite.command, &log)?;
+        let finished = child::run_logged(with_large_inputs(&mut suite.command), &log)?;
         cpu = finished.cpu + cpu::of_tree(servers).saturating_sub(before);
         counted(finished, &mut tally)
     })();
@@ -339,7 +362,7 @@ fn remaining_targets(metadata: &Value) -> Vec<String> {
         for target in targets.filter(|target| target["kind"][0] == "test") {
             let name = target["name"].as_str().unwrap_or_default();
             let needs_features = target["required-features"].is_array();
-            if !is_default || needs_features || EXTENDED_BY_FEATURES.contains(&name) {
+            if !is_default || needs_features {
                 names.insert(name);
             }
         }
@@ -402,10 +425,10 @@ mod tests {
         let metadata = json!({
             "workspace_default_members": ["stores"],
             "packages": [
-                { "id": "stores", "targets": [test("sqlite"), test("http"), on_a_server] },
+                { "id": "stores", "targets": [test("sqlite"), on_a_server] },
                 { "id": "cli", "targets": [test("lint"), { "name": "cli", "kind": ["lib"] }] },
             ],
         });
-        assert_eq!(remaining_targets(&metadata), ["postgres", "http", "lint"]);
+        assert_eq!(remaining_targets(&metadata), ["postgres", "lint"]);
     }
 }

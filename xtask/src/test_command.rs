@@ -43,8 +43,9 @@ pub(crate) fn run(extent: Extent) -> Outcome {
         steps.step("leftovers", |_| leftovers_of_cargo_test());
     } else {
         steps.step("cargo test", |tally| {
-            let ended = child::run(workspace::cargo().args(["test", "--no-fail-fast"]))?;
-            counted(ended, tally)
+            let mut command = workspace::cargo();
+            command.args(["test", "--no-fail-fast"]);
+            counted(child::run(with_large_inputs(&mut command))?, tally)
         });
     }
     if extent == Extent::Embedded {
@@ -80,6 +81,11 @@ pub(crate) fn of_everything(verb: &str) -> Command {
     let mut command = workspace::cargo();
     command.args([verb, "--workspace", "--all-features"]);
     command
+}
+
+/// Sets `CI`, without which some tests use smaller inputs.
+pub(crate) fn with_large_inputs(command: &mut Command) -> &mut Command {
+    command.env("CI", "true")
 }
 
 /// Checks that `rustc` is the pinned version, because the UI tests expect that version's messages.

@@ -36,3 +36,6 @@ mod release_0_7_0;
 
 #[path = "api/adapters.rs"]
 mod adapters;
+#[cfg(feature = "clients")]
+#[path = "api/older_clients.rs"]
+mod older_clients;
