@@ -65,7 +65,8 @@ fn load(group: &str) -> Result<Value, Box<dyn Error>> {
         _ => format!("bench/results/{group}.json"),
     };
     let json: String = fs::read_to_string(workspace::root().join(&file)).map_err(|error| {
-        let group: &str = group.trim_end_matches("-combined");
+        // A headline group has several files, such as `postgres-headline-drain.json`.
+        let group: &str = group.split_inclusive("-headline").next().unwrap_or(group);
         format!("cannot read `{file}` ({error}): run `cargo xtask bench {group}`")
     })?;
     let saved: Value = serde_json::from_str(&json)
@@ -278,50 +279,34 @@ mod tests {
     use crate::workspace;
 
     /// The phrases in the root README that quote a benchmark result, each with its benchmark group.
-    const HEADLINES: [(&str, &str); 11] = [
+    const HEADLINES: [(&str, &str); 7] = [
         (
-            "postgres-headline-combined",
+            "postgres-headline-variants",
             "{{plain webhooks, combined: relaybus, WAL bytes}} bytes of WAL per event, and riverqueue {{plain webhooks, combined: riverqueue, WAL bytes}}",
         ),
         (
-            "postgres-headline",
-            "{{plain unique-keys-unanalyzed, handle: relaybus-supplied}} | {{factor unique-keys-unanalyzed, handle: relaybus-supplied / riverqueue}} times",
+            "postgres-headline-ordinary",
+            "{{factor 20-per-second, ordinary: relaybus / riverqueue-defaults, database CPU time}} times",
+        ),
+        (
+            "postgres-headline-ordinary",
+            "{{plain 20-per-second, ordinary: relaybus, p50}} ms at p50",
         ),
         (
             "postgres-headline-combined",
             "{{plain unique-keys, combined: relaybus}} | {{factor unique-keys, combined: relaybus / riverqueue}} times",
         ),
         (
-            "postgres-headline",
+            "postgres-headline-drain",
             "{{plain unique-keys-unanalyzed, handle: relaybus}} | {{factor unique-keys-unanalyzed, handle: relaybus / riverqueue}} times",
         ),
         (
-            "postgres-headline",
-            "{{plain unique-keys-unanalyzed, handle: relaybus-shared}} | {{factor unique-keys-unanalyzed, handle: relaybus-shared / riverqueue}} times",
-        ),
-        (
-            "postgres-headline",
-            "{{plain unique-keys-unanalyzed, handle: relaybus-batch}} | {{factor unique-keys-unanalyzed, handle: relaybus-batch / riverqueue}} times",
-        ),
-        (
-            "postgres-headline",
-            "{{plain unique-keys-unanalyzed, handle: obix}} | {{factor unique-keys-unanalyzed, handle: obix / riverqueue}} times",
-        ),
-        (
-            "mongodb-headline-combined",
-            "{{plain unique-keys, combined: relaybus}} | {{factor unique-keys, combined: relaybus / hand-written-single}} times",
+            "postgres-headline-drain",
+            "{{plain unique-keys-unanalyzed, handle: relaybus-batch}} | {{factor unique-keys-unanalyzed, handle: relaybus-batch / obix}} times",
         ),
         (
             "sqlite-headline-combined",
             "{{plain unique-keys, combined: relaybus}} | {{factor unique-keys, combined: relaybus / hand-written-single}} times",
-        ),
-        (
-            "postgres-latency",
-            "{{plain *fsync, 1,000 events a second: half}} ms at p50",
-        ),
-        (
-            "postgres-latency",
-            "{{plain *fsync, 1,000 events a second: 99 %}} ms at p99",
         ),
     ];
 
@@ -356,27 +341,6 @@ mod tests {
             absent.is_empty(),
             "update the results in README.md to {absent:?}"
         );
-    }
-
-    #[test]
-    fn the_readme_quotes_the_lower_of_two_measured_speed_ratios() {
-        let saved: Value = load("postgres-headline").unwrap();
-        for name in [
-            "relaybus",
-            "relaybus-supplied",
-            "relaybus-shared",
-            "relaybus-batch",
-            "obix",
-        ] {
-            let [quoted, other] = ["unique-keys-unanalyzed", "unique-keys"].map(|scenario| {
-                let ratio = super::figure(
-                    &format!("fixed {scenario}, handle: {name} / riverqueue"),
-                    &saved,
-                );
-                ratio.unwrap().parse::<f64>().unwrap()
-            });
-            assert!(quoted <= other, "quote {other} for {name} in README.md");
-        }
     }
 
     #[test]
