@@ -30,9 +30,8 @@
 mod repeats;
 
 use std::hash::{BuildHasher as _, RandomState};
-use std::sync::atomic::{AtomicU8, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, Weak};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use relaybus::store::{WakeUp, WatchGuard};
 use sqlx::postgres::{PgConnectOptions, PgConnection, PgListener, PgPoolOptions};
@@ -56,7 +55,7 @@ use crate::waking::{Listeners, WakeTargets};
 const NOTIFY_INTERVAL: Duration = Duration::from_millis(10);
 /// How many transactions of the application may notify in quick succession. Random arrivals are often close together
 /// even at a low rate, and the repeats for each transaction that may not notify cause empty claims.
-const NOTIFY_BURST: u8 = 3;
+const NOTIFY_BURST: u32 = 4;
 /// How long the listening connection may be silent before it is tested.
 const SILENCE_TIMEOUT: Duration = Duration::from_secs(30);
 /// The wait between two tries to reopen the connection that listens for notifications and holds the liveness lock.
@@ -90,9 +89,8 @@ struct Remote {
     has_pending: Arc<Notify>,
     pending: Arc<Mutex<Pending>>,
     sender: Mutex<Option<AbortOnDrop>>,
-    /// How many more transactions of the application may try to include a `NOTIFY`. The sending task adds one permit per
-    /// [`NOTIFY_INTERVAL`], up to [`NOTIFY_BURST`].
-    notify_permits: Arc<AtomicU8>,
+    /// When the application's transactions have their whole [`NOTIFY_BURST`] again. Each that notifies adds an interval.
+    refilled_at: Mutex<Instant>,
 }
 
 /// The handlers and lanes that the next notification will wake.
@@ -133,7 +131,7 @@ impl Wakeups {
             has_pending: Arc::default(),
             pending: Arc::default(),
             sender: Mutex::default(),
-            notify_permits: Arc::new(AtomicU8::new(NOTIFY_BURST)),
+            refilled_at: Mutex::new(instant()),
         });
         let (listen_task, starting) = (Mutex::default(), tokio::sync::Mutex::default());
         Self {
@@ -183,13 +181,11 @@ impl Wakeups {
     /// notifying transactions, so this returns `true` only once per [`NOTIFY_INTERVAL`] on average.
     pub(super) fn take_notify_permit(&self) -> bool {
         self.remote.as_ref().is_some_and(|remote| {
-            let take = |left: u8| left.checked_sub(1);
-            let may = remote
-                .notify_permits
-                .fetch_update(Ordering::AcqRel, Ordering::Acquire, take)
-                .is_ok();
+            let (now, mut refilled_at) = (instant(), lock(&remote.refilled_at));
+            let next = now.max(*refilled_at) + NOTIFY_INTERVAL;
+            let may = next <= now + NOTIFY_BURST * NOTIFY_INTERVAL;
             if may {
-                self.wake_sender(remote);
+                *refilled_at = next;
             }
             may
         })
@@ -215,7 +211,6 @@ impl Wakeups {
                 link: Arc::clone(&self.link),
                 has_pending: Arc::clone(&remote.has_pending),
                 pending: Arc::clone(&remote.pending),
-                notify_permits: Arc::clone(&remote.notify_permits),
             };
             *sender = Some(spawn(task.run()));
         }
@@ -241,7 +236,6 @@ struct Sending {
     link: Arc<ServerLink>,
     has_pending: Arc<Notify>,
     pending: Arc<Mutex<Pending>>,
-    notify_permits: Arc<AtomicU8>,
 }
 
 fn payload(tag: &str, targets: &WakeTargets) -> String {
@@ -316,13 +310,6 @@ impl Sending {
                 self.send(&mut connection, &payload(tag, &targets)).await;
             }
             sleep(NOTIFY_INTERVAL).await;
-            let add = |left: u8| (left < NOTIFY_BURST).then_some(left + 1);
-            let before = self
-                .notify_permits
-                .fetch_update(Ordering::AcqRel, Ordering::Acquire, add);
-            if before.is_ok_and(|left| left + 1 < NOTIFY_BURST) {
-                self.has_pending.notify_one();
-            }
         }
     }
 }
