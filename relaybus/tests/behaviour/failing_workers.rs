@@ -91,6 +91,10 @@ async fn occasional_retries_run_on_time_on_busy_workers() {
 
 /// Starts a worker whose slots are full for five minutes, and an idle one whose calls fail until `outage` has passed.
 /// Publishes `events` for the handler that fails.
+#[allow(
+    clippy::disallowed_methods,
+    reason = "the outage is measured in virtual time"
+)]
 async fn beside_a_full_worker(
     outage: Duration,
     attempts: u32,

@@ -68,14 +68,7 @@ impl Inner {
         let binds = |session: &PostgresSession, binds: Binds| {
             let mut binds = binds.bind("own", held_after_cursors(session, scans));
             if reads_keys {
-                let busy = running.iter().copied().chain(session.paused_keys());
-                let (busy_handlers, busy_keys): (Vec<i16>, Vec<i64>) = busy.unzip();
-                let (on_handlers, on_keys): (Vec<i16>, Vec<i64>) = named.iter().copied().unzip();
-                binds = binds
-                    .bind("busy_handlers", busy_handlers)
-                    .bind("busy_keys", busy_keys)
-                    .bind("on_handlers", on_handlers)
-                    .bind("on_keys", on_keys);
+                binds = key_binds(binds, session, &running, &named);
             }
             scan_binds(binds, session, claim, scans, plan.light_keyed_limit())
         };
@@ -119,6 +112,17 @@ impl Inner {
             unreadable,
         })))
     }
+}
+
+fn key_binds(binds: Binds, session: &PostgresSession, running: &[Key], named: &[Key]) -> Binds {
+    let busy = running.iter().copied().chain(session.paused_keys());
+    let (busy_handlers, busy_keys): (Vec<i16>, Vec<i64>) = busy.unzip();
+    let (on_handlers, on_keys): (Vec<i16>, Vec<i64>) = named.iter().copied().unzip();
+    binds
+        .bind("busy_handlers", busy_handlers)
+        .bind("busy_keys", busy_keys)
+        .bind("on_handlers", on_handlers)
+        .bind("on_keys", on_keys)
 }
 
 /// Returns the ids that the scan of unkeyed deliveries must exclude. A claim does not change a delivery's row, so the
