@@ -265,7 +265,7 @@ WITH done AS (
 SELECT ARRAY(SELECT id FROM done) AS done, (SELECT turn FROM place) AS turn, (SELECT tid FROM rec) AS recorded,
   CASE WHEN accepts THEN picks ELSE 0 END AS picks, 0::bigint AS unkeyed, false AS heavy,
   {>no_scan},
-  CASE WHEN accepts THEN {^keyed}'{}'::boolean[]{/keyed}{#keyed}ARRAY(
+  CASE WHEN accepts THEN {^keyed}ARRAY[]::boolean[]{/keyed}{#keyed}ARRAY(
     SELECT (SELECT d.available_at <= :now::timestamptz FROM {deliveries} d
       WHERE d.handler = (:on_handlers::smallint[])[k.n] AND d.key = k.key AND NOT d.dead AND d.id <> ALL(:running::bigint[]) AND d.id <> ALL(:done_ids::bigint[])
       ORDER BY d.sequence LIMIT 1)
