@@ -7,7 +7,9 @@
 //! ```
 //! use relaybus::{MemoryStore, RelayBus};
 //!
-//! let telemetry = relaybus_otel::Telemetry::global();
+//! # let meters = opentelemetry_sdk::metrics::SdkMeterProvider::builder().build();
+//! # let tracers = opentelemetry_sdk::trace::SdkTracerProvider::builder().build();
+//! let telemetry = relaybus_otel::Telemetry::global().meter_provider(&meters).tracer_provider(&tracers);
 //! let bus = RelayBus::builder(MemoryStore::new())
 //!     .observer(telemetry.observer())
 //!     .tracer(telemetry.tracer())
@@ -50,6 +52,10 @@ impl Telemetry {
     /// Creates a `Telemetry` that uses the **current** global meter and tracer providers, and W3C Trace Context
     /// propagation. Set the global providers before you call this: without a provider nothing is recorded, and a
     /// provider that is set later is ignored.
+    ///
+    /// Each version of `opentelemetry` has its own global providers, so a service that uses another version than this
+    /// crate exports nothing. Pass your providers to [`Telemetry::meter_provider`] and [`Telemetry::tracer_provider`],
+    /// which turn that mismatch into a compile error.
     pub fn global() -> Self {
         Self {
             meter: global::meter_with_scope(scope()),

@@ -118,14 +118,22 @@ impl TraceSpan for Open {
     fn finish(mut self: Box<Self>, error: Option<&Error>) {
         self.is_finished = true;
         let span = self.context.span();
-        if let Some(error) = error.filter(|_| span.is_recording()).map(ErrorInfo::of) {
-            let exception = vec![
-                text("exception.type", error_type(&error)),
-                text("exception.message", &error.message),
-            ];
-            span.add_event("exception", exception);
-            span.set_attribute(text(names::ERROR_TYPE, error_type(&error)));
-            span.set_status(Status::error(error.message));
+        let Some(error) = error.filter(|_| span.is_recording()).map(ErrorInfo::of) else {
+            return;
+        };
+        match error_type(&error) {
+            // A request to wait is not a failure. The span event explains why another attempt follows.
+            "RELAYBUS_POSTPONED" => span.add_event("postponed", Vec::new()),
+            "RELAYBUS_RATE_LIMITED" => span.add_event("rate_limited", Vec::new()),
+            kind => {
+                let exception = vec![
+                    text("exception.type", kind),
+                    text("exception.message", &error.message),
+                ];
+                span.add_event("exception", exception);
+                span.set_attribute(text(names::ERROR_TYPE, kind));
+                span.set_status(Status::error(error.message));
+            }
         }
     }
 }

@@ -1,6 +1,6 @@
 //! The serializable summary of an error, used by stores, observer hooks and reports.
 
-use crate::error::{Error, causes};
+use crate::error::{Error, Wait, causes};
 
 /// A serializable summary of an error. It is stored as JSON in a delivery's `last_error` and is passed to observer
 /// hooks.
@@ -11,7 +11,8 @@ pub struct ErrorInfo {
     pub name: String,
     /// The error message followed by the messages of its causes, separated by `: `.
     pub message: String,
-    /// The [`Error::code`]. It is `None` for errors that did not come from relaybus.
+    /// The [`Error::code`]. It is `None` for errors that did not come from relaybus. A postponement or a rate limit
+    /// keeps its code inside another error, such as an `anyhow::Error`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub code: Option<String>,
 }
@@ -36,14 +37,16 @@ impl ErrorInfo {
             },
             ours => (ours.name(), ours),
         };
-        let code = match error {
-            Error::Handler { .. } | Error::HandlerPanicked { .. } => None,
-            ours => Some(ours.code().to_owned()),
+        let code = match (Wait::of(error), error) {
+            (Some(Wait::Postponed(delay)), _) => Some(Error::postponed(delay).code()),
+            (Some(Wait::RateLimited { delay, .. }), _) => Some(Error::rate_limited(delay).code()),
+            (None, Error::Handler { .. } | Error::HandlerPanicked { .. }) => None,
+            (None, ours) => Some(ours.code()),
         };
         Self {
             name: name.to_owned(),
             message: chain(outer),
-            code,
+            code: code.map(str::to_owned),
         }
     }
 

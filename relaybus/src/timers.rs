@@ -399,7 +399,10 @@ impl Pass<'_> {
             && (logged.len() < MAX_LOGGED || logged.contains_key(&timer.name))
             && logged.insert(timer.name.clone(), true).is_none()
         {
-            tracing::warn!(timer = %Escaped(&timer.name), error = %Escaped(&ErrorInfo::of(error).message), "a timer cannot fire, and stays in the store");
+            let body = timer.body.as_deref().map(TimerBody::decode);
+            let event = body.and_then(|body| body.ok()?.event(self.now).ok());
+            let trace_id = event.and_then(|event| crate::trace::logged_id(&event.envelope));
+            tracing::warn!(timer = %Escaped(&timer.name), trace_id, error = %Escaped(&ErrorInfo::of(error).message), "a timer cannot fire, and stays in the store");
         }
     }
 }

@@ -128,6 +128,11 @@ pub trait TraceSpan: Send + Sync {
     fn finish(self: Box<Self>, error: Option<&Error>);
 }
 
+/// The `trace_id` field of a log line. It needs no escaping, because a valid trace id has only hexadecimal digits.
+pub(crate) fn logged_id(event: &Envelope) -> Option<tracing::field::DisplayValue<String>> {
+    trace_context_of(&event.headers).map(|context| tracing::field::display(context.trace_id))
+}
+
 /// Ends a span. The traced operation has already finished, so a panic in the tracer is ignored.
 pub(crate) fn finish(span: Option<Box<dyn TraceSpan>>, error: Option<&Error>) {
     let finish = |span: Box<dyn TraceSpan>| {

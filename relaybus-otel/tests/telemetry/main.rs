@@ -10,6 +10,8 @@
 mod bad_day;
 #[cfg(unix)]
 mod collector;
+mod handler_context;
 mod metrics;
 mod shipped;
 mod spans;
+mod waits;

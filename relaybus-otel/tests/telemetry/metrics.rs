@@ -10,22 +10,22 @@ use relaybus_testing::fault::{FaultPlan, FaultyStore};
 
 use crate::bad_day::{Placed, clock, live_through, pass};
 
-struct Meters(SdkMeterProvider, InMemoryMetricExporter);
+pub(crate) struct Meters(SdkMeterProvider, InMemoryMetricExporter);
 
 impl Meters {
-    fn new() -> Self {
+    pub(crate) fn new() -> Self {
         let exporter = InMemoryMetricExporter::default();
         let provider = SdkMeterProvider::builder().with_periodic_exporter(exporter.clone());
         Self(provider.build(), exporter)
     }
 
-    fn telemetry(&self) -> Telemetry {
+    pub(crate) fn telemetry(&self) -> Telemetry {
         Telemetry::global().meter_provider(&self.0)
     }
 
     /// Returns one line per series of the metric, sorted. Checks that the kind, unit and attributes
     /// match the declaration.
-    fn series(&self, declared: names::Metric) -> Vec<String> {
+    pub(crate) fn series(&self, declared: names::Metric) -> Vec<String> {
         self.1.reset();
         self.0.force_flush().unwrap();
         let batches = self.1.get_finished_metrics().unwrap();

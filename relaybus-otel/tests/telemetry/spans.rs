@@ -10,7 +10,7 @@ use relaybus_otel::{Telemetry, names};
 
 use crate::bad_day::{Placed, live_through};
 
-fn traced() -> (Telemetry, impl Fn(&str) -> Vec<SpanData>) {
+pub(crate) fn traced() -> (Telemetry, impl Fn(&str) -> Vec<SpanData>) {
     let exporter = InMemorySpanExporter::default();
     let provider = SdkTracerProvider::builder().with_simple_exporter(exporter.clone());
     let named = move |name: &str| {
@@ -23,7 +23,7 @@ fn traced() -> (Telemetry, impl Fn(&str) -> Vec<SpanData>) {
     )
 }
 
-fn attribute(span: &SpanData, name: &str) -> String {
+pub(crate) fn attribute(span: &SpanData, name: &str) -> String {
     let pair = span
         .attributes
         .iter()
@@ -56,7 +56,7 @@ async fn handle(telemetry: &Telemetry, caller: Context, headers: &[(&str, &str)]
     seen.try_recv().unwrap()
 }
 
-fn caller(flags: TraceFlags, state: &str) -> Context {
+pub(crate) fn caller(flags: TraceFlags, state: &str) -> Context {
     let span = SpanContext::new(7.into(), 8.into(), flags, true, state.parse().unwrap());
     Context::new().with_remote_span_context(span)
 }

@@ -18,6 +18,7 @@ use super::work::{Progress, Runner};
 use crate::error::{Error, ErrorInfo, Wait};
 use crate::escaped::Escaped;
 use crate::event::TENANT_HEADER;
+use crate::observe::log_attempt;
 use crate::panics::guarded_sync;
 use crate::store::{Claimed, EventStore, LeftSavepoint};
 
@@ -51,8 +52,9 @@ pub(super) fn effect(
         Ending::Succeeded | Ending::Committed | Ending::FoundGone => Effect::Ends(given),
         Ending::Failed(error) if LeftSavepoint::has_caused(error) => {
             batching.stop_sharing(engine.clock.monotonic());
-            tracing::warn!(
-                handler = %Escaped(&handler),
+            log_attempt!(
+                warn,
+                deliveries[given - 1].info(),
                 "a nested transaction was rolled back in a transaction that several events shared, where its savepoint could let one event \
                  undo the writes of others; the events run again, each in its own transaction for the next ten minutes"
             );
@@ -61,8 +63,9 @@ pub(super) fn effect(
         // An event that runs alone needs no protection. A server that always rejects the check would make every event run twice.
         Ending::Failed(error @ Error::Store { .. }) if given == 1 && progress.is_unprotected => {
             batching.stop_sharing(engine.clock.monotonic());
-            tracing::warn!(
-                handler = %Escaped(&handler),
+            log_attempt!(
+                warn,
+                deliveries[given - 1].info(),
                 error = %Escaped(&ErrorInfo::of(error).message),
                 "could not protect an event's writes in a shared transaction, so each event gets its own transaction for the next ten minutes"
             );
@@ -76,8 +79,9 @@ pub(super) fn effect(
             if !batching.is_one_call && !engine.store.capabilities().rejects_stray_writes =>
         {
             batching.stop_sharing(engine.clock.monotonic());
-            tracing::warn!(
-                handler = %Escaped(&handler),
+            log_attempt!(
+                warn,
+                deliveries[given - 1].info(),
                 "a transaction that several events shared has ended early, so each event gets its own transaction for the next ten minutes"
             );
             Effect::RetriesWith(1)

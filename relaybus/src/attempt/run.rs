@@ -20,7 +20,7 @@ use super::verdict::{exhausted, misdirected};
 use super::work::{Member, Progress, Runner};
 use super::{reports, send, transactional};
 use crate::engine::Kind;
-use crate::error::Error;
+use crate::error::{Error, Wait};
 use crate::panics::{dropped, guarded_sync, panicked};
 use crate::store::{Claimed, DeliveryId, EventStore};
 use crate::trace;
@@ -272,9 +272,11 @@ impl Runner<'_> {
         if let Some(error) = ending.error().filter(|_| !is_shown) {
             // Formatting the error runs user code.
             drop(guarded_sync(|| {
-                self.engine
-                    .observers
-                    .batch_failure(first.info(), error, progress.given);
+                // A tenant's rate limit splits a batch of several tenants, which is not a failure.
+                if Wait::of(error).is_none() {
+                    let observers = &self.engine.observers;
+                    observers.batch_failure(first.info(), error, progress.given);
+                }
                 Ok(())
             }));
         }

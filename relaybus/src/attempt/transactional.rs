@@ -21,7 +21,7 @@ use super::work::{Member, Progress, Runner};
 use crate::clock::Timestamp;
 use crate::engine::{Engine, ReadyLayers, call};
 use crate::error::Error;
-use crate::escaped::Escaped;
+use crate::observe::log_attempt;
 use crate::panics::{dropped, guarded_sync};
 use crate::store::{
     AnyTransaction, Claimed, CommitRequest, Completed, EventStore, LeftSavepoint, RunPart,
@@ -107,8 +107,9 @@ pub(super) async fn run(
         if matches!(&ending, Ending::Failed(error) if has_ended_early(error))
             && !engine.store.capabilities().rejects_stray_writes
         {
-            tracing::warn!(
-                handler = %Escaped(&spec.id),
+            log_attempt!(
+                warn,
+                deliveries[if is_one_call { 0 } else { progress.given - 1 }].info(),
                 "a handler's transaction ended early, so a retry repeats any write that has committed without it: \
                  leave the commit to the bus, and return an error if a nested `begin()` or `commit()` is cancelled"
             );

@@ -63,7 +63,7 @@ impl PayloadKeys {
         // Another Rust type with the same name may have supplied the key.
         has_failed |= is_undecodable && event.key.is_none();
         if has_failed && self.is_first_warning(event) {
-            tracing::warn!(event_type = %Escaped(&event.event_type), event_id = %Escaped(&event.id), "a received event is stored without its declared key, priority or tenant, and without a key it is not ordered and cannot park its key: check that the payload can be decoded, that reading these values does not panic, and that the key has 1 to 65536 bytes and no NUL character");
+            tracing::warn!(event_type = %Escaped(&event.event_type), event_id = %Escaped(&event.id), trace_id = crate::trace::logged_id(event), "a received event is stored without its declared key, priority or tenant, and without a key it is not ordered and cannot park its key: check that the payload can be decoded, that reading these values does not panic, and that the key has 1 to 65536 bytes and no NUL character");
         }
     }
 

@@ -11,7 +11,7 @@ use crate::transport::ROUTE_PREFIX;
 /// Identifies one attempt to handle an event. The bus passes it to observer hooks as part of their reports.
 ///
 /// The attempt's tracing span and log lines carry the same information in the fields `handler`, `event_type`,
-/// `event_id`, `key`, `attempt` and `correlation_id`.
+/// `event_id`, `key`, `attempt` and `correlation_id`. Log lines also have the event's `trace_id`, if there is one.
 #[derive(Clone, Copy)]
 #[non_exhaustive]
 pub struct AttemptInfo<'a> {
@@ -77,8 +77,8 @@ impl fmt::Debug for AttemptInfo<'_> {
     }
 }
 
-/// A line of the log about an attempt, with the fields of its span: whoever filters spans out
-/// still reads them.
+/// Logs a line about an attempt. The line repeats the fields of the attempt's span, which may be filtered out, and adds
+/// the trace id. The span omits that id, so that a successful attempt does not parse a header.
 macro_rules! log_attempt {
     ($level:ident, $attempt:expr, $($more:tt)+) => {{
         let attempt: $crate::observe::AttemptInfo<'_> = $attempt;
@@ -89,6 +89,7 @@ macro_rules! log_attempt {
             key = attempt.event.key.as_ref().map($crate::escaped::Escaped).map(tracing::field::display),
             attempt = attempt.number,
             correlation_id = %$crate::escaped::Escaped(&attempt.event.correlation_id),
+            trace_id = $crate::trace::logged_id(attempt.event),
             $($more)+
         );
     }};

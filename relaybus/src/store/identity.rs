@@ -117,6 +117,7 @@ impl NewEvent {
                 event_id = ?event.id.as_str(),
                 source = ?event.source,
                 event_type = %Escaped(&event.event_type),
+                trace_id = crate::trace::logged_id(event),
                 "a received event was dropped as a duplicate although its payload differs from the stored one: the sender must give each event its own id"
             );
         }

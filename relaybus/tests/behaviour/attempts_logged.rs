@@ -149,3 +149,51 @@ async fn an_event_without_a_key_is_logged_without_a_key_field() {
     let expected = "delivery dead-lettered handler=notes event_type=note.v1 event_id=e-1 attempt=1 correlation_id=e-1 error=no";
     assert_eq!(log.with("delivery dead-lettered"), [expected]);
 }
+
+#[consumer(Placed, id = "sales.reject", batch = 10)]
+async fn reject_all(_: &[Placed]) -> Result<(), &'static str> {
+    Err("no")
+}
+
+/// Returns the lines about the split batch, the retries and the dead letters of two events with this header.
+async fn failure_lines(traceparent: &str) -> Vec<String> {
+    let log = Logged::up_to(Level::DEBUG);
+    let bus = memory()
+        .retry(soon(2))
+        .handlers(handlers![reject_all])
+        .build()
+        .unwrap();
+    for number in 0..2 {
+        let publish = bus.publish_detached(placed("a", number));
+        publish.header("traceparent", traceparent).await.unwrap();
+    }
+    bus.start().await.unwrap();
+    pass(ms(60_000)).await;
+    bus.stop().await.unwrap();
+    let lines = [
+        "a batch failed",
+        "retry scheduled",
+        "delivery dead-lettered",
+    ]
+    .map(|text| log.with(text));
+    assert!(lines.iter().all(|found| !found.is_empty()), "{lines:?}");
+    lines.concat()
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_log_lines_of_a_failure_have_the_events_trace_id() {
+    let id = "0af7651916cd43dd8448eb211c80319c";
+    for line in failure_lines(&format!("00-{id}-b7ad6b7169203331-01")).await {
+        assert!(line.contains(&format!(" trace_id={id} ")), "{line}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_invalid_traceparent_is_not_logged() {
+    for line in failure_lines("00-\nforged-b7ad6b7169203331-01").await {
+        assert!(
+            !line.contains("trace_id") && !line.contains("forged"),
+            "{line}"
+        );
+    }
+}

@@ -261,3 +261,36 @@ async fn a_retryable_commit_error_halves_the_batch_and_is_reported() {
     assert!(deliveries(&bus).await.is_empty());
     bus.stop().await.unwrap();
 }
+
+#[consumer(Placed, id = "limited", batch = 10)]
+async fn limited_once(events: &[Placed], calls: State<Seen<usize>>) -> anyhow::Result<()> {
+    calls.push(events.len());
+    if calls.count() == 1 {
+        return Err(Error::tenant_rate_limited(secs(1)).into());
+    }
+    Ok(())
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_batch_that_a_tenants_rate_limit_splits_is_not_reported_as_failed() {
+    let log: Logged = Logged::capture();
+    let (calls, failures): (Seen<usize>, Seen) = Default::default();
+    let bus: RelayBus<MemoryStore> = memory()
+        .handlers(handlers![limited_once])
+        .provide(calls.clone())
+        .observer(Arc::new(Failures(failures.clone())))
+        .build()
+        .unwrap();
+    for tenant in ["acme", "globex"] {
+        let publish = bus.publish_detached(placed("k", 1));
+        publish
+            .header(relaybus::event::TENANT_HEADER, tenant)
+            .await
+            .unwrap();
+    }
+    bus.start().await.unwrap();
+    pass(secs(10)).await;
+    assert_eq!((calls.all(), failures.count()), (vec![2, 1, 1], 0));
+    assert_eq!(log.with("a batch failed"), [""; 0]);
+    bus.stop().await.unwrap();
+}

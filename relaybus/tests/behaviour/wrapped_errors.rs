@@ -2,6 +2,7 @@
 //! another error type.
 
 use relaybus::bus::IsSerializationFailure;
+use relaybus::observe::ErrorInfo;
 use relaybus::store::DeliveryStatus::{self, Dead, Pending};
 use relaybus::{BoxError, Envelope, Error, Handler, MemoryStore, RelayBus};
 
@@ -72,5 +73,30 @@ async fn wrapping_a_handler_error_does_not_change_how_the_delivery_is_retried() 
         );
         assert!(wrap(Error::SerializationFailure { source: None }).is_serialization_failure());
         assert!(!wrap(Error::LeaseLost).is_serialization_failure());
+    }
+}
+
+#[test]
+fn a_wrapped_request_to_wait_keeps_its_code_unless_the_delivery_is_dead_lettered() {
+    for (index, wrap) in WRAPPERS.into_iter().enumerate() {
+        let code = |error: Error| {
+            let source: BoxError = wrap(error);
+            ErrorInfo::of(&Error::Handler { source })
+                .code
+                .unwrap_or_default()
+        };
+        for error in [
+            Error::postponed(secs(1)),
+            Error::rate_limited(secs(1)),
+            Error::tenant_rate_limited(secs(1)),
+        ] {
+            let expected: &str = error.code();
+            assert_eq!(code(error), expected, "{index}");
+        }
+        let permanent = Error::NonRetryable {
+            message: "too late".to_owned(),
+            source: Some(Error::postponed(secs(1)).into()),
+        };
+        assert_ne!(code(permanent), "RELAYBUS_POSTPONED", "{index}");
     }
 }
