@@ -37,7 +37,7 @@
 use std::time::Duration;
 
 use relaybus::registry::HandlerId;
-use relaybus::store::{LANES, TurnRequest};
+use relaybus::store::{LANES, Turn, TurnRequest};
 
 use super::LaneSet;
 
@@ -153,6 +153,8 @@ pub(crate) struct Decision {
 pub(crate) struct OwnedLanes<const ALL: usize = LANES> {
     active: LaneSet,
     releasing: LaneSet,
+    /// The number of lanes that other workers owned at the last check.
+    foreign: usize,
     epoch: Option<i64>,
     /// How many times in a row the worker has read the lane owners and found `epoch` unchanged, which means that no
     /// lane changed its owner.
@@ -168,6 +170,12 @@ impl<const ALL: usize> OwnedLanes<ALL> {
     /// The lanes that the worker claims from: those that it owns and is not giving away.
     pub(crate) fn active(&self) -> &LaneSet {
         &self.active
+    }
+
+    /// Reports in a sweep's result which lanes the worker does not claim from.
+    pub(crate) fn report_missing(&self, turn: &mut Turn) {
+        turn.shares_lanes |= self.foreign > 0;
+        turn.has_unseen_lanes |= self.active.count() + self.foreign < ALL;
     }
 
     /// Balances the lanes against the other workers in `ownership`. Stops claiming from the lanes that this worker
@@ -256,6 +264,7 @@ impl<const ALL: usize> OwnedLanes<ALL> {
         } else {
             0
         };
+        self.foreign = ALL.saturating_sub(ownership.free + ownership.mine.count());
         self.releasing = self.releasing.and(ownership.mine);
         let before: LaneSet =
             std::mem::replace(&mut self.active, ownership.mine.without(self.releasing));

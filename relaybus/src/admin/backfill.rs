@@ -87,6 +87,10 @@ impl Admin {
         self.step(&progress, 0, change).await.map(drop)
     }
 
+    pub(crate) async fn is_backfilling(&self, handlers: &[HandlerId]) -> Result<bool> {
+        Ok(!self.unfinished_backfills(handlers).await?.is_empty())
+    }
+
     /// Runs the unfinished backfills of these handlers, except those that another process is working on.
     pub(crate) async fn continue_backfills(&self, handlers: &[HandlerId], worker: &str) -> Result {
         for (record, progress, handler) in self.unfinished_backfills(handlers).await? {

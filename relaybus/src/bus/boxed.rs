@@ -38,9 +38,12 @@ pub(super) fn run(lifecycle: &Arc<Lifecycle>, until: Until) -> BoxFuture<'_, Res
             }
             prepared => prepared?,
         }
-        #[cfg(feature = "cron")]
-        let checked: Result = lifecycle.check_schedules().await;
-        let fired: Result = lifecycle.fire_timers().await;
+        if until == Until::NothingDue && lifecycle.running_dispatchers().is_ok() {
+            lifecycle.drain_warning.call_once(|| {
+                tracing::warn!("`drain` does not wait for the deliveries of this bus's running dispatcher, so it can return early: call `until_idle` instead");
+            });
+        }
+        let published = lifecycle.publish_due().await;
         let attempts: usize = run_manually(
             &lifecycle.engine,
             lifecycle.states(),
@@ -49,10 +52,12 @@ pub(super) fn run(lifecycle: &Arc<Lifecycle>, until: Until) -> BoxFuture<'_, Res
         )
         .await?;
         // A failing schedule or timer must not hold up the deliveries, so its error is returned last.
-        #[cfg(feature = "cron")]
-        checked?;
-        fired.map(|()| attempts)
+        published.map(|()| attempts)
     })
+}
+
+pub(super) fn until_idle(lifecycle: &Lifecycle) -> BoxFuture<'_, Result> {
+    Box::pin(lifecycle.until_idle())
 }
 
 pub(super) fn receive(

@@ -1,7 +1,7 @@
 //! The lifecycle states of a bus, and its startup. Shutdown is in the `stop` module.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, Once, PoisonError};
 
 use tokio::sync::Notify;
 
@@ -40,6 +40,7 @@ pub(crate) struct Lifecycle {
     subscribed: AtomicUsize,
     manual: Option<subscribing::Manual>,
     pub(super) stopped: Notify,
+    pub(super) drain_warning: Once,
     #[cfg(feature = "cron")]
     pub(super) tickers: Vec<Arc<crate::recurring::Ticker>>,
 }
@@ -107,6 +108,7 @@ impl Lifecycle {
             state: Mutex::default(),
             subscribed: AtomicUsize::new(0),
             stopped: Notify::new(),
+            drain_warning: Once::new(),
             #[cfg(feature = "cron")]
             tickers: Vec::new(),
         }
@@ -152,6 +154,28 @@ impl Lifecycle {
             }
             _ => false,
         }
+    }
+
+    /// The dispatchers that `until_idle` waits for.
+    pub(super) fn running_dispatchers(&self) -> Result<Vec<Arc<Assignment>>> {
+        let cause = match &*self.lock() {
+            State::Running(Running { dispatchers, .. }) if !dispatchers.is_empty() => {
+                return Ok(dispatchers
+                    .iter()
+                    .map(|one| one.assignment.clone())
+                    .collect());
+            }
+            State::Running(_) => {
+                "has no dispatcher: enable the dispatcher and register a handler or route, or call `drain`"
+            }
+            State::Idle | State::Starting => "has not started: await `start` first",
+            State::Stopping | State::Stopped(_) => {
+                "is stopping or has stopped: call `stop` after `until_idle` has returned"
+            }
+        };
+        Err(Error::lifecycle(format!(
+            "`until_idle` cannot wait for a bus that {cause}"
+        )))
     }
 
     fn begin_start(&self) -> Result<Starting<'_>> {
@@ -329,8 +353,17 @@ impl Lifecycle {
         })
     }
 
-    /// Fires the due timers before a manual run.
-    pub(super) async fn fire_timers(&self) -> Result {
+    /// Publishes the due ticks and timers, and returns the first error.
+    pub(super) async fn publish_due(&self) -> Result {
+        #[cfg(feature = "cron")]
+        let checked = self.check_schedules().await;
+        let fired = self.fire_timers().await;
+        #[cfg(feature = "cron")]
+        checked?;
+        fired
+    }
+
+    async fn fire_timers(&self) -> Result {
         if !self.engine.store.capabilities().timers {
             return Ok(());
         }

@@ -24,6 +24,7 @@ mod supervise;
 mod transaction;
 mod transport_owners;
 mod transports;
+mod until_idle;
 mod warnings;
 
 pub use crate::engine::{
@@ -294,6 +295,9 @@ impl<S: EventStore> RelayBus<S> {
 
     /// Runs batches of deliveries until none are due, and returns the number of attempts that finished.
     ///
+    /// It does not wait for the deliveries of this bus's own dispatcher, and logs a warning once if that is running. On a
+    /// started bus, use [`RelayBus::until_idle`].
+    ///
     /// # Errors
     /// Returns the store's error, `RELAYBUS_DRAIN_INCOMPLETE` if deliveries are still due after 10,000 batches, or
     /// `RELAYBUS_LIFECYCLE` if the bus is stopping or has stopped.
@@ -302,6 +306,26 @@ impl<S: EventStore> RelayBus<S> {
     /// Dropping the future has the same effect as for [`RelayBus::run_once`].
     pub fn drain(&self) -> BoxFuture<'_, Result<usize>> {
         boxed::run(&self.lifecycle, Until::NothingDue)
+    }
+
+    /// Waits until this started bus has nothing in flight, and a claim that began after the call has found nothing due. A
+    /// [job](crate::docs::jobs) calls it between [`start`](Self::start) and [`stop`](Self::stop).
+    ///
+    /// It covers all handlers and routes, due timers and ticks, the events that handlers publish meanwhile, and due work
+    /// under a global rate. It does not wait for delays, retries that are not due, pauses, parked keys, a broker's messages
+    /// or another live worker's deliveries. It keeps waiting while claims fail, so bound it with a timeout.
+    ///
+    /// # Errors
+    /// - `RELAYBUS_LIFECYCLE` if the bus is not running, stops meanwhile or has no dispatcher, or if one of its handlers
+    ///   calls this method.
+    /// - The error of a failing schedule or of firing timers, after the due deliveries have run.
+    /// - The store's error, if a query for the remaining work fails.
+    ///
+    /// # Cancel safety
+    /// Cancel safe: dropping the future ends only the wait, and the handlers keep running.
+    #[doc(alias("flush", "job"))]
+    pub fn until_idle(&self) -> BoxFuture<'_, Result<()>> {
+        boxed::until_idle(&self.lifecycle)
     }
 
     /// Returns the administration API. It lists the problems that need an operator, explains their causes, and provides

@@ -107,6 +107,13 @@ pub(super) fn start(engine: &Arc<Engine>) -> Vec<AbortOnDrop> {
     tasks
 }
 
+/// Whether the backfill task has work left.
+pub(super) async fn is_backfilling(engine: &Engine) -> Result<bool> {
+    let handlers = Vec::from_iter(engine.handlers.by_id.keys().cloned());
+    let has_task = is_subscribing(engine) && engine.store.operate().is_some();
+    Ok(has_task && admin(engine).is_backfilling(&handlers).await?)
+}
+
 fn is_subscribing(engine: &Engine) -> bool {
     engine.options.durable_subscriptions && !engine.handlers.by_id.is_empty()
 }

@@ -112,6 +112,7 @@ pub(super) struct Dispatcher {
     phase: watch::Sender<Phase>,
     pub(super) in_flight: watch::Receiver<usize>,
     pub(super) task: JoinHandle<()>,
+    pub(super) assignment: Arc<Assignment>,
     now: Arc<Mutex<Now>>,
 }
 
@@ -133,7 +134,7 @@ impl Dispatcher {
     ) -> Self {
         let (phase, phases) = watch::channel(Phase::Running);
         let (flights, in_flight) = watch::channel(0);
-        let now = Arc::default();
+        let (now, assignment) = (Arc::default(), Arc::new(assignment));
         let work = {
             let (engine, shared, now) = (engine.clone(), shared.clone(), Arc::clone(&now));
             let (phase, work) = (
@@ -142,7 +143,7 @@ impl Dispatcher {
                     engine,
                     states,
                     shared,
-                    assignment.into(),
+                    assignment.clone(),
                     phases,
                     flights,
                     now,
@@ -158,6 +159,7 @@ impl Dispatcher {
             phase,
             in_flight,
             task,
+            assignment,
             now,
         }
     }

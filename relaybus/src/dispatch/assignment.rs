@@ -17,6 +17,7 @@
 
 use std::sync::Arc;
 
+use super::idle_check::IdleRequests;
 use crate::engine::{DispatcherOptions, Engine, HandlerSpec, Kind};
 
 /// The minimum completion batch size for routes, because a broker confirms many runs at once.
@@ -28,12 +29,13 @@ pub(crate) struct Assignment {
     /// Distinguishes this dispatcher from the others of the running bus.
     pub(super) number: usize,
     /// The dispatcher's handlers, each with its limit of concurrent runs in this dispatcher.
-    pub(super) handlers: Vec<(Arc<HandlerSpec>, usize)>,
+    pub(crate) handlers: Vec<(Arc<HandlerSpec>, usize)>,
     pub(super) options: DispatcherOptions,
     /// The number of other dispatchers of the bus that run the same handlers.
     pub(super) siblings: usize,
     /// The dispatcher's only handler, if it enforces that handler's global limits.
     pub(super) limited: Option<Arc<HandlerSpec>>,
+    pub(crate) idle_requests: IdleRequests,
 }
 
 impl Assignment {
@@ -46,6 +48,7 @@ impl Assignment {
             options: engine.options.dispatcher.clone(),
             siblings: 0,
             limited: None,
+            idle_requests: IdleRequests::default(),
         }
     }
 
@@ -86,6 +89,7 @@ impl Assignment {
             options,
             siblings: 0,
             limited: Some(spec.clone()),
+            idle_requests: IdleRequests::default(),
         }
     }
 
@@ -110,6 +114,7 @@ impl Assignment {
             options,
             siblings: sessions - 1,
             limited: None,
+            idle_requests: IdleRequests::default(),
         }
     }
 
@@ -134,6 +139,7 @@ impl Assignment {
             options,
             siblings: 0,
             limited: None,
+            idle_requests: IdleRequests::default(),
         }
     }
 }

@@ -27,7 +27,7 @@ impl BusSessions {
     }
 
     /// The owner names of the other dispatchers' sessions.
-    pub(super) fn beside(&self, dispatcher: usize) -> Vec<String> {
+    pub(crate) fn beside(&self, dispatcher: usize) -> Vec<String> {
         let bus_sessions = self.lock();
         let others = bus_sessions
             .iter()

@@ -138,6 +138,11 @@ impl ClaimTimer {
         self.refillable = true;
     }
 
+    /// Whether the last claim, or a delivery that has finished since, calls for another claim.
+    pub(super) fn expects_more(&self) -> bool {
+        self.more || self.refillable
+    }
+
     /// A claim was sent at `now`.
     pub(crate) fn claimed(&mut self, now: Duration, left: Left) {
         self.last_claim = Some(now);
@@ -180,7 +185,7 @@ impl ClaimTimer {
         if self.woken {
             at = at.min(last + self.merge);
         }
-        if self.more || self.refillable {
+        if self.expects_more() {
             let grouped = free * 100 >= self.batch * REFILL_PERCENT;
             let delay = if self.has_work_ahead {
                 BUSY_REFILL_DELAY

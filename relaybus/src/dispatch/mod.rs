@@ -56,6 +56,7 @@ mod claim_timer;
 mod completions;
 mod dispatch_loop;
 mod failures;
+mod idle_check;
 mod in_flight;
 mod lease_deadline;
 mod manual_runs;
@@ -74,10 +75,12 @@ mod work_queue;
 
 pub(crate) use assignment::Assignment;
 pub(crate) use dispatch_loop::{DispatchLoop, Until, run_manually};
+pub(crate) use idle_check::{IdleReport, Remaining};
 pub(crate) use in_flight::Running;
 pub(crate) use manual_runs::ManualRuns;
 pub(crate) use process_dispatchers::ProcessDispatchers;
 pub(crate) use shared::Shared;
+pub(crate) use slots::is_in_handler_of;
 
 /// The dispatcher's shutdown phase.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

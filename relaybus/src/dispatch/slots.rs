@@ -135,11 +135,8 @@ impl Slots {
         });
         let tasks = (0..assignment.options.concurrency)
             .map(|_| {
-                AbortOnDrop(task::spawn(slot(
-                    engine.clone(),
-                    states.clone(),
-                    board.clone(),
-                )))
+                let slot = slot(engine.clone(), states.clone(), board.clone());
+                AbortOnDrop(task::spawn(SLOT_OF.scope(engine.clone(), slot)))
             })
             .collect();
         Self {
@@ -147,6 +144,15 @@ impl Slots {
             _tasks: tasks,
         }
     }
+}
+
+tokio::task_local! {
+    static SLOT_OF: Arc<Engine>;
+}
+
+/// Whether the calling code runs in a handler of this bus.
+pub(crate) fn is_in_handler_of(engine: &Arc<Engine>) -> bool {
+    SLOT_OF.try_with(|own| Arc::ptr_eq(own, engine)) == Ok(true)
 }
 
 async fn slot(engine: Arc<Engine>, states: Arc<States>, board: Arc<Board>) {

@@ -241,6 +241,12 @@ pub struct Turn {
     /// that the session holds for them has an unclaimed one. It counts only with `wakes_by_name`, and without `more` or `full`.
     #[doc(hidden)]
     pub caught_up: Vec<HandlerId>,
+    /// Not public API. Whether a sweep found that other sessions own lanes of this session's handlers.
+    #[doc(hidden)]
+    pub shares_lanes: bool,
+    /// Not public API. Whether a sweep left out lanes that no other session owns.
+    #[doc(hidden)]
+    pub has_unseen_lanes: bool,
 }
 
 impl Turn {
@@ -252,17 +258,7 @@ impl Turn {
             completed,
             runs,
             more,
-            full: false,
-            renewed: false,
-            lanes: 0,
-            taken_over: 0,
-            look_again: None,
-            store_time: None,
-            paused: None,
-            rate_limits: None,
-            found: Vec::new(),
-            wakes_by_name: false,
-            caught_up: Vec::new(),
+            ..Self::default()
         }
     }
 }

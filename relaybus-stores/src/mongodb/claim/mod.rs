@@ -193,6 +193,9 @@ impl Inner {
         let took = self
             .rebalance(session, others, request, &mut turn.look_again)
             .await?;
+        for own in session.handlers.values() {
+            own.buckets.report_missing(turn);
+        }
         if took && session.document.is_dirty {
             turn.look_again = Some(RECHECK_AFTER_RACE);
         }

@@ -120,6 +120,12 @@ impl Inner {
         turn.more |=
             claim.is_some_and(|claim| claim.queues.is_none()) && session.scanner.has_skipped_keys();
         turn.full = room == 0 && request.claim.is_some_and(|claim| claim.limit > 0);
+        if request.sweep {
+            turn.has_unseen_lanes = session.scanner.has_failed_sweep();
+            for own in &session.handlers {
+                own.lanes.report_missing(&mut turn);
+            }
+        }
         if let Some(listener) = &session.listener {
             let owned = session.handlers.iter();
             listener.register_lanes(owned.map(|own| (&own.name, own.lanes.active())));

@@ -174,6 +174,7 @@ impl DispatchLoop {
         match opened {
             Ok(session) => {
                 self.session = Some(session);
+                self.idle.changed();
                 self.renewed(sent, 0);
                 self.timer.wake();
                 self.store.succeeded();

@@ -21,6 +21,7 @@
 mod ahead;
 mod claiming;
 mod election;
+mod idle;
 mod key_order;
 mod lease;
 mod load;
@@ -44,6 +45,7 @@ use super::backoff::{self, Backoff};
 use super::claim_timer::{Aim, ClaimTimer, Next};
 use super::completions::Completions;
 use super::failures::Failures;
+use super::idle_check::IdleCheck;
 use super::in_flight::{Freed, InFlight, Running};
 use super::lease_deadline::LeaseDeadline;
 use super::overdue;
@@ -107,6 +109,7 @@ pub(crate) struct DispatchLoop {
     claiming: bool,
     /// The progress of a manual run. While it is set, the timer does not drive claiming.
     manual_run: Option<Round>,
+    idle: IdleCheck,
     flights: Option<watch::Sender<usize>>,
     /// Cancelled when a shutdown has waited long enough for the handlers.
     stop_now: CancellationToken,
@@ -170,6 +173,7 @@ impl DispatchLoop {
             is_overdue: false,
             claiming: true,
             manual_run: None,
+            idle: IdleCheck::default(),
             flights: None,
             stop_now: CancellationToken::new(),
             reports: Vec::new(),
@@ -198,6 +202,7 @@ impl DispatchLoop {
     pub(crate) async fn run(mut self, mut phase: watch::Receiver<Phase>) {
         let wake = self.wake.clone();
         let _hears = self.engine.dispatchers.add(Arc::new(move || wake.wake()));
+        self.take_idle_requests();
         loop {
             match *phase.borrow_and_update() {
                 Phase::Running => {}
@@ -248,6 +253,7 @@ impl DispatchLoop {
                 return Some(now + self.assignment.options.poll_interval);
             }
             if self.assignment.limited.is_some() {
+                self.check_idle(now);
                 return Some(self.stands_by_until);
             }
             self.open_session().await;
@@ -256,6 +262,7 @@ impl DispatchLoop {
         if self.settles_first().await {
             return None;
         }
+        let checks_idle = self.check_idle(now);
         // Sweeps continue during a shutdown, because other workers may take a silent one for dead.
         let sweeps = self.manual_run.is_none() && now >= self.sweep_at;
         if sweeps {
@@ -265,7 +272,7 @@ impl DispatchLoop {
         let free = self.free_for_timer(now);
         let next = self.next_claim(now, free);
         let flushes = self.flush_due(now, free);
-        if next == Next::Claim || (flushes && self.claims_along(now, free)) {
+        if next == Next::Claim || checks_idle || (flushes && self.claims_along(now, free)) {
             self.claim().await;
             return None;
         }
@@ -300,7 +307,10 @@ impl DispatchLoop {
             self.timer.woken(now);
             match self.wake.take_handlers() {
                 Some(named) => named.iter().for_each(|one| self.planner.wake(Some(one))),
-                None => self.planner.wake(None),
+                None => {
+                    self.planner.wake(None);
+                    self.take_idle_requests();
+                }
             }
         }
         if self.lease_deadline.is_told_something() {
@@ -344,6 +354,7 @@ impl DispatchLoop {
     fn store_failed(&mut self, stage: Stage, error: Error) {
         self.engine.observers.failure(stage, &error);
         self.engine.store_answers.failed();
+        self.idle.changed();
         if let Some(round) = &mut self.manual_run {
             round.fault = Some(error);
         } else {

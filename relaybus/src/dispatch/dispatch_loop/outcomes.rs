@@ -22,6 +22,7 @@ impl DispatchLoop {
     }
 
     fn take_in(&mut self, report: Report) {
+        self.idle.changed();
         if let Some(round) = &mut self.manual_run {
             round.ended += 1;
         }

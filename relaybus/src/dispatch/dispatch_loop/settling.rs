@@ -43,13 +43,20 @@ impl DispatchLoop {
     fn settled(&mut self, failure: PendingFailure, answer: Settled) {
         let handler = &failure.settlement.lease.handler;
         self.in_flight.set_caught_up(handler, false);
+        self.idle.changed();
         match failure.settlement.verdict {
             Verdict::Release => {
                 self.planner.rewind(Some(handler));
                 self.timer.made_room();
             }
             // Another worker may be better able to run it, so this one does not hurry.
-            Verdict::Postpone { .. } if !failure.is_requested => self.planner.unblock(handler),
+            Verdict::Postpone { due_at, .. } if !failure.is_requested => {
+                self.planner.unblock(handler);
+                // A delivery that a rate limit holds back has no report.
+                if failure.left_to.is_none() && failure.report.is_some() {
+                    self.idle.postponed_until = self.idle.postponed_until.max(due_at);
+                }
+            }
             Verdict::Reschedule { due_at, .. } | Verdict::Postpone { due_at, .. } => {
                 self.planner.unblock(handler);
                 self.planner

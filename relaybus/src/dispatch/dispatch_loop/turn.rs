@@ -7,6 +7,7 @@ use super::DispatchLoop;
 use super::key_order::bytes_of;
 use crate::clock::Timestamp;
 use crate::dispatch::claim_timer::{Aim, Left};
+use crate::dispatch::idle_check::Remaining;
 use crate::dispatch::in_flight::Freed;
 use crate::dispatch::planner::{Capacity, Plan};
 use crate::dispatch::reports;
@@ -175,6 +176,7 @@ impl DispatchLoop {
                     || spec.transactional && sent.at < self.transactions.until();
                 if waits && !self.poison.is_searching() {
                     (offer.slots, offer.limit) = (0, offer.used);
+                    self.idle.note(Remaining::Unseen, true);
                 }
             }
             taken = taken.saturating_add(self.in_flight.bytes_after(&self.freed));
@@ -213,8 +215,10 @@ impl DispatchLoop {
         plan
     }
 
-    /// Takes the rate limits from the store's response, and passes the response to the planner.
+    /// Takes the rate limits from the store's response, and passes the response to the planner and the idle check.
     fn learn(&mut self, request: &TurnRequest<'_>, turn: &mut Turn) {
+        self.idle.note(Remaining::WithOthers, turn.shares_lanes);
+        self.idle.note(Remaining::Unseen, turn.has_unseen_lanes);
         let mut limits = self.slots.board.rate_limits.lock();
         // A wrapper may hide the scheduling of its store, which then does not get this bus's limits.
         let stored = turn.rate_limits.take();
@@ -268,6 +272,7 @@ impl DispatchLoop {
             // What is due by the store's new time does not wait for another poll.
             self.timer.wake();
             self.planner.rewind(None);
+            self.idle.changed();
         }
         let left = if turn.more || turn.full {
             Left::More
