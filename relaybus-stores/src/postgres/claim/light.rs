@@ -2,7 +2,7 @@
 //!
 //! Invariant: a light claim takes exactly what the full claim would. Otherwise it *declines*, and the same dispatch cycle
 //! sends the full claim, so that no run or batch gets shorter. Rule 8 of `scanner` keeps that rare. The statement does
-//! not check freed keys and slots, so the full claim may have to overwrite what the light one has recorded.
+//! not check freed keys, so the full claim may have to overwrite what the light one has recorded.
 //!
 //! | Interleaving | Rule |
 //! | --- | --- |
@@ -18,7 +18,7 @@ use relaybus::Result;
 use relaybus::store::{ClaimRequest, TurnRequest};
 
 use super::result::{Completions, TurnResult};
-use super::statement::{ids_of, read_picked, running_keys, scan_binds};
+use super::statement::{ids_of, int, read_picked, running_keys, scan_binds};
 use crate::postgres::encoding::args::Binds;
 use crate::postgres::inner::Inner;
 use crate::postgres::lease::session::{Held, PostgresSession};
@@ -42,6 +42,9 @@ impl Inner {
         claim: &ClaimRequest<'_>,
         plan: &ScanPlan,
     ) -> Result<Light> {
+        if !(plan.may_be_light && ended.late.is_empty() && ended.dropped.is_empty()) {
+            return Ok(Light::Declined { done: Vec::new() });
+        }
         let (scans, handlers) = (&plan.handlers, ids_of(session, &plan.handlers));
         let running: Vec<Key> = running_keys(session, ended)
             .filter(|(handler, _)| handlers.contains(handler))
@@ -58,7 +61,7 @@ impl Inner {
             true => running.len() < plan.light_keyed_limit(),
             false => plan.only_unkeyed && named.is_empty(),
         };
-        if !(plan.may_be_light && suits_keys && ended.late.is_empty() && ended.dropped.is_empty()) {
+        if !suits_keys {
             return Ok(Light::Declined { done: Vec::new() });
         }
         let text = match reads_keys {
@@ -68,7 +71,8 @@ impl Inner {
         let binds = |session: &PostgresSession, binds: Binds| {
             let mut binds = binds.bind("own", held_after_cursors(session, scans));
             if reads_keys {
-                binds = key_binds(binds, session, &running, &named);
+                let slots = Vec::from_iter(scans.iter().map(|scan| int(scan.slots)));
+                binds = key_binds(binds, session, &running, &named).bind("slots", slots);
             }
             scan_binds(binds, session, claim, scans, plan.light_keyed_limit())
         };
@@ -83,9 +87,7 @@ impl Inner {
         let due_keys = zip(&named, summary.due_keys.iter().flatten());
         let misses_a_key = (due_keys.clone().skip(running.len()))
             .any(|(key, is_due)| *is_due == Some(true) && !taken.contains(key));
-        let exceeds_slots =
-            zip(scans, &result.found).any(|(scan, found)| found.runs() > scan.slots);
-        if !result.is_light || misses_a_key || exceeds_slots {
+        if !result.is_light || misses_a_key {
             // The full claim must overwrite what this one has recorded.
             session.in_flight.uncertain = summary.picks > 0;
             return Ok(Light::Declined { done: summary.done });

@@ -219,7 +219,7 @@ SELECT {>no_summary},
 -- cursors that the session holds or is completing.
 -- binds: owner now turn running done_at done_ids done_claims expiry always own busy_handlers busy_keys
 -- binds: on_handlers on_keys limit handlers masks unkeyed_rows unkeyed_at unkeyed_id keyed_rows keyed_at keyed_id
--- binds: keyed_limit bytes row_at
+-- binds: keyed_limit bytes row_at slots
 WITH done AS (
   -- done: deletes the completed deliveries whose fencing tokens are still valid.
   {>delete_done}
@@ -257,7 +257,9 @@ WITH done AS (
 ), verdict AS MATERIALIZED (
   -- verdict: whether the keyed scan was complete, and all that can be claimed fits the limits.
   SELECT count(*) FILTER (WHERE step = 'take') AS picks, (bool_or(step = 'decline') OR count(key) >= :keyed_limit::int
-    OR count(*) FILTER (WHERE step = 'take') > :limit::int OR sum(size) FILTER (WHERE step = 'take') >= :bytes::bigint) IS NOT TRUE AS accepts
+    OR count(*) FILTER (WHERE step = 'take') > :limit::int OR sum(size) FILTER (WHERE step = 'take') >= :bytes::bigint{#keyed}
+    OR count(*) > 1 AND EXISTS (SELECT FROM seen s WHERE (:slots::int[])[array_position(:handlers::smallint[], s.handler)]
+      < cardinality(array_positions(array_agg(seen.handler) FILTER (WHERE seen.step = 'take'), s.handler))){/keyed}) IS NOT TRUE AS accepts
   FROM seen
 ), picked AS MATERIALIZED (
   SELECT * FROM seen WHERE step = 'take' AND (SELECT accepts FROM verdict)
