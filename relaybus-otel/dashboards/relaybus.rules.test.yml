@@ -189,3 +189,88 @@ tests:
     promql_expr_test:
       - { expr: *firing, eval_time: 11m, exp_samples: [] }
       - { expr: *firing, eval_time: 20m, exp_samples: [] }
+
+  - name: two stale handlers raise one alert each
+    interval: 1m
+    input_series:
+      - series: 'relaybus_deliveries_oldest_age_seconds{service_name="orders", instance="a"}'
+        values: 0+60x15
+      - series: 'relaybus_handler_oldest_age_seconds{service_name="orders", messaging_consumer_group_name="mail"}'
+        values: 0+60x15
+      - series: 'relaybus_handler_oldest_age_seconds{service_name="orders", messaging_consumer_group_name="ship"}'
+        values: 0+60x15
+    promql_expr_test:
+      - { expr: *firing, eval_time: 12m, exp_samples: [{ labels: '{alertname="RelayBusBacklogStale", service_name="orders"}', value: 2 }] }
+
+  - name: a backlog beyond the count limit, whose age the handler's gauge understates
+    interval: 1m
+    input_series:
+      - series: 'relaybus_deliveries_oldest_age_seconds{service_name="orders", instance="a"}'
+        values: 0+60x15
+      - series: 'relaybus_handler_oldest_age_seconds{service_name="orders", messaging_consumer_group_name="mail"}'
+        values: 20x15
+    promql_expr_test:
+      - { expr: *firing, eval_time: 12m, exp_samples: [{ labels: '{alertname="RelayBusBacklogStale", service_name="orders"}', value: 1 }] }
+
+  - name: a dead letter outlasts a restart, and is requeued
+    interval: 1m
+    input_series:
+      - series: 'relaybus_handler_dead{service_name="orders", instance="a"}'
+        values: 1x19 stale
+      - series: 'relaybus_handler_dead{service_name="orders", instance="b"}'
+        values: _x22 1x17 0x5
+    promql_expr_test:
+      - { expr: *firing, eval_time: 21m, exp_samples: [{ labels: '{alertname="RelayBusDeadLetters", service_name="orders"}', value: 1 }] }
+      - { expr: *firing, eval_time: 39m, exp_samples: [{ labels: '{alertname="RelayBusDeadLetters", service_name="orders"}', value: 1 }] }
+      - { expr: *firing, eval_time: 40m, exp_samples: [] }
+
+  - name: a dead letter that is requeued at once
+    interval: 1m
+    input_series:
+      - series: 'relaybus_handler_dead{service_name="orders", instance="a"}'
+        values: 0 1 0x5
+      - series: 'relaybus_deliveries_dead_lettered_total{service_name="orders", instance="a"}'
+        values: _ 1x6
+    promql_expr_test:
+      - { expr: *firing, eval_time: 1m, exp_samples: [{ labels: '{alertname="RelayBusDeadLetters", service_name="orders"}', value: 1 }] }
+      - { expr: *firing, eval_time: 2m, exp_samples: [] }
+
+  - name: a worker has a problem beside a healthy one, and recovers
+    interval: 1m
+    input_series:
+      - series: 'relaybus_worker_problems{service_name="orders", instance="a"}'
+        values: 1x19 0x5
+      - series: 'relaybus_worker_problems{service_name="orders", instance="b"}'
+        values: 0x25
+    promql_expr_test:
+      - { expr: *firing, eval_time: 4m, exp_samples: [] }
+      - { expr: *firing, eval_time: 5m, exp_samples: [{ labels: '{alertname="RelayBusWorkerImpaired", service_name="orders"}', value: 1 }] }
+      - { expr: *firing, eval_time: 20m, exp_samples: [] }
+
+  - name: workers have brief problems in turn
+    interval: 1m
+    input_series:
+      - series: 'relaybus_worker_problems{service_name="orders", instance="a"}'
+        values: 1 0 1 0 1 0 1 0
+      - series: 'relaybus_worker_problems{service_name="orders", instance="b"}'
+        values: 0 1 0 1 0 1 0 1
+    promql_expr_test:
+      - { expr: *firing, eval_time: 7m, exp_samples: [] }
+
+  - name: an attempt without a timeout hangs, and another outlasts its timeout
+    interval: 1m
+    input_series:
+      - series: 'relaybus_worker_longest_attempt_seconds{service_name="orders", messaging_consumer_group_name="mail"}'
+        values: 0+60x20 0
+      - series: 'relaybus_worker_attempt_timeout_seconds{service_name="orders", messaging_consumer_group_name="mail"}'
+        values: 0x21
+      - series: 'relaybus_worker_longest_attempt_seconds{service_name="orders", messaging_consumer_group_name="ship"}'
+        values: 0+60x20 0
+      - series: 'relaybus_worker_attempt_timeout_seconds{service_name="orders", messaging_consumer_group_name="ship"}'
+        values: 900x21
+    promql_expr_test:
+      - { expr: *firing, eval_time: 6m, exp_samples: [] }
+      - { expr: *firing, eval_time: 7m, exp_samples: [{ labels: '{alertname="RelayBusHandlerHung", service_name="orders"}', value: 1 }] }
+      - { expr: *firing, eval_time: 15m, exp_samples: [{ labels: '{alertname="RelayBusHandlerHung", service_name="orders"}', value: 1 }] }
+      - { expr: *firing, eval_time: 17m, exp_samples: [{ labels: '{alertname="RelayBusHandlerHung", service_name="orders"}', value: 2 }] }
+      - { expr: *firing, eval_time: 21m, exp_samples: [] }

@@ -2,19 +2,25 @@
 groups:
   - name: relaybus
     rules:
+      # A handler's gauge can understate the age beyond the count limit. The age of the whole store is exact, so it
+      # raises the alert if no handler does.
       - alert: RelayBusBacklogStale
-        expr: max by (service_name) (relaybus_deliveries_oldest_age_seconds) > 300
+        expr: |
+          max by (service_name, messaging_consumer_group_name) (relaybus_handler_oldest_age_seconds) > 300
+          or on (service_name) max by (service_name) (relaybus_deliveries_oldest_age_seconds) > 300
         for: 5m
         labels: { severity: page }
         annotations:
-          summary: "{{ $labels.service_name }}: a delivery has waited for {{ $value | humanizeDuration }}"
-          description: "No worker is claiming the delivery, a broker is unavailable, or its ordering key is blocked. Run `relaybus status` to find the cause."
+          summary: "{{ $labels.service_name }}: a delivery{{ with $labels.messaging_consumer_group_name }} of {{ . }}{{ end }} has waited for {{ $value | humanizeDuration }}"
+          description: "No worker is claiming the delivery, its handler is paused or too slow, or its ordering key is blocked. Run `relaybus status` to find the cause."
 
+      # `last_over_time` keeps the alert firing during a restart. A service without the gauge falls back on the counter.
       # A counter is born at 1, which `increase` does not see. So a series that was not there 15 minutes ago
       # counts too, unless it is an old one whose whole target was missing then, as after a failed scrape.
       - alert: RelayBusDeadLetters
         expr: |
-          sum by (service_name, messaging_consumer_group_name, error_type) (
+          max by (service_name, messaging_consumer_group_name) (last_over_time(relaybus_handler_dead[5m])) > 0
+          or sum by (service_name, messaging_consumer_group_name) (
             increase(relaybus_deliveries_dead_lettered_total[15m]) > 0
             or (
               relaybus_deliveries_dead_lettered_total > 0
@@ -24,10 +30,10 @@ groups:
                 unless on (job, instance) target_info offset 15m
               )
             )
-          )
+          ) unless on (service_name) last_over_time(relaybus_handler_dead[15m])
         labels: { severity: ticket }
         annotations:
-          summary: "{{ $labels.service_name }}: deliveries of {{ $labels.messaging_consumer_group_name }} were dead-lettered with {{ $labels.error_type }}"
+          summary: "{{ $labels.service_name }}: {{ $labels.messaging_consumer_group_name }} has dead letters"
           description: "The deliveries stay in the dead-letter queue until an operator requeues or discards them. `relaybus dead` lists them, grouped by error."
 
       # The latency is recorded at every attempt, also of routes, which have no `messaging_process_duration`.
@@ -78,4 +84,27 @@ groups:
         labels: { severity: page }
         annotations:
           summary: "{{ $labels.service_name }}: no process is reporting the backlog"
-          description: "The service's processes are down, are not being scraped, or cannot read their store. A stale backlog would go unnoticed."
+          description: "The service's processes are down, have stopped their bus, are not being scraped, or cannot read their store. A stale backlog would go unnoticed."
+
+      # The offset ignores a series of brief problems on different workers, as in a rolling deployment.
+      - alert: RelayBusWorkerImpaired
+        expr: |
+          count by (service_name, relaybus_problem_kind) (
+            relaybus_worker_problems > 0 and relaybus_worker_problems offset 1m > 0
+          )
+        for: 4m
+        labels: { severity: page }
+        annotations:
+          summary: "{{ $labels.service_name }}: a worker has a problem of the kind `{{ $labels.relaybus_problem_kind }}`"
+          description: "The worker cannot use its store or a broker, or cannot publish a recurring event or a timer. Run `relaybus status`, or see the worker's log."
+
+      - alert: RelayBusHandlerHung
+        expr: |
+          max by (service_name, messaging_consumer_group_name) (
+            relaybus_worker_longest_attempt_seconds > relaybus_worker_attempt_timeout_seconds
+          ) > 300
+        for: 1m
+        labels: { severity: ticket }
+        annotations:
+          summary: "{{ $labels.service_name }}: an attempt of {{ $labels.messaging_consumer_group_name }} has been running for {{ $value | humanizeDuration }}"
+          description: "The attempt occupies a slot and blocks its ordering key. `relaybus status` names the delivery. Stop the attempt, and give the handler a timeout."

@@ -19,10 +19,12 @@
 
 mod attributes;
 mod backlog;
+mod latest;
 mod metrics;
 pub mod names;
 mod propagation;
 mod spans;
+mod worker;
 
 use std::sync::Arc;
 
@@ -82,8 +84,8 @@ impl Telemetry {
         self
     }
 
-    /// Returns an observer that records the metrics of one bus. The backlog gauges are reported only if the bus has a
-    /// `backlog_interval`, and only until the bus is dropped.
+    /// Returns an observer that records the metrics of one bus. The gauges are reported only if the bus has a
+    /// `backlog_interval`, and only until the bus stops.
     #[must_use]
     pub fn observer(&self) -> Arc<dyn Observer> {
         Arc::new(Metrics::new(&self.meter))

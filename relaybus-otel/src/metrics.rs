@@ -1,20 +1,19 @@
 //! The observer: each report of a bus becomes measurements.
 
-use std::sync::Arc;
-
 use opentelemetry::KeyValue;
 use opentelemetry::metrics::{Counter, Histogram, Meter};
 use relaybus::Error;
 use relaybus::observe::{
     BacklogRead, ClaimFinished, DeliveryDead, ErrorInfo, FailureCaught, HandlerFinished,
     HandlerStarted, InvalidMessage, LeaseLost, Observer, PublishFinished, ReceiveFinished,
-    RetryScheduled, Stage, TransportSent,
+    RetryScheduled, Stage, TransportSent, WorkerChecked,
 };
 use relaybus::transport::ReceiveOutcome;
 
 use crate::attributes::{Shape, ended, error_type, failed, only_type};
 use crate::backlog::Backlog;
 use crate::names::{self, Metric, OUTBOX, Operation};
+use crate::worker::Worker;
 
 /// The steps of an SDK are for milliseconds: in seconds nearly everything would fall into one.
 const SECONDS: &[f64] = &[
@@ -42,7 +41,8 @@ pub(crate) struct Metrics {
     dead_lettered: Counter<u64>,
     lease_lost: Counter<u64>,
     failures: Counter<u64>,
-    backlog: Arc<Backlog>,
+    backlog: Backlog,
+    worker: Worker,
 }
 
 impl Metrics {
@@ -77,6 +77,7 @@ impl Metrics {
             lease_lost: counter(names::LEASE_LOST),
             failures: counter(names::FAILURES),
             backlog: Backlog::new(meter),
+            worker: Worker::new(meter),
         }
     }
 }
@@ -150,6 +151,15 @@ impl Observer for Metrics {
 
     fn backlog(&self, report: &BacklogRead<'_>) {
         self.backlog.keep(report);
+    }
+
+    fn worker_checked(&self, report: &WorkerChecked<'_>) {
+        self.worker.keep(report);
+    }
+
+    fn bus_stopped(&self) {
+        self.backlog.forget();
+        self.worker.forget();
     }
 
     fn retry_scheduled(&self, report: &RetryScheduled<'_>) {

@@ -49,6 +49,11 @@ pub const METRICS: &[Metric] = &[
     HANDLER_OLDEST_AGE,
     HANDLER_RATE_LIMITS,
     FAILURES,
+    RUNNING,
+    HANDLER_DEAD,
+    WORKER_PROBLEMS,
+    WORKER_LONGEST_ATTEMPT,
+    WORKER_ATTEMPT_TIMEOUT,
 ];
 
 /// The duration of each messaging operation: publishing to the outbox, claiming due deliveries from the store,
@@ -225,6 +230,47 @@ pub const FAILURES: Metric = Metric {
     description: "Errors that the bus caught",
     attributes: &[FAILURE_STAGE, ERROR_TYPE],
 };
+/// The number of deliveries that all workers together have claimed and not finished.
+pub const RUNNING: Metric = Metric {
+    name: "relaybus.deliveries.running",
+    kind: Kind::Gauge,
+    unit: "{delivery}",
+    description: "Deliveries that workers have claimed and not finished",
+    attributes: &[],
+};
+/// The number of deliveries in the dead-letter queue, per handler.
+pub const HANDLER_DEAD: Metric = Metric {
+    name: "relaybus.handler.dead",
+    kind: Kind::Gauge,
+    unit: "{delivery}",
+    description: "Deliveries in the dead-letter queue, per handler",
+    attributes: &[HANDLER],
+};
+/// The number of problems that currently keep this worker from doing its work, by kind.
+pub const WORKER_PROBLEMS: Metric = Metric {
+    name: "relaybus.worker.problems",
+    kind: Kind::Gauge,
+    unit: "{problem}",
+    description: "Current problems of this worker, by kind",
+    attributes: &[PROBLEM_KIND],
+};
+/// How long the longest running attempt of a handler has run on this worker. It is zero until an attempt has run for
+/// the lease duration.
+pub const WORKER_LONGEST_ATTEMPT: Metric = Metric {
+    name: "relaybus.worker.longest_attempt",
+    kind: Kind::Gauge,
+    unit: "s",
+    description: "How long the longest running attempt of a handler has run on this worker",
+    attributes: &[HANDLER],
+};
+/// The timeout for one attempt of a handler on this worker, or zero if the handler has none.
+pub const WORKER_ATTEMPT_TIMEOUT: Metric = Metric {
+    name: "relaybus.worker.attempt_timeout",
+    kind: Kind::Gauge,
+    unit: "s",
+    description: "The timeout of a handler on this worker, or 0 if it has none",
+    attributes: &[HANDLER],
+};
 
 /// All attributes that metrics and spans can have.
 pub const ATTRIBUTES: &[&str] = &[
@@ -242,6 +288,7 @@ pub const ATTRIBUTES: &[&str] = &[
     CONVERSATION_ID,
     BATCH_COUNT,
     ATTEMPT,
+    PROBLEM_KIND,
 ];
 
 /// The attribute that names the messaging system. It is `relaybus` for operations on the outbox, and otherwise the
@@ -281,6 +328,8 @@ pub const CONVERSATION_ID: &str = "messaging.message.conversation_id";
 pub const BATCH_COUNT: &str = "messaging.batch.message_count";
 /// The attempt number, starting at 1. Set on `process` spans.
 pub const ATTEMPT: &str = "relaybus.delivery.attempt";
+/// The part of a worker that has a problem: `store`, `transactions`, `transport`, `recurring` or `timers`.
+pub const PROBLEM_KIND: &str = "relaybus.problem.kind";
 
 /// The value of the [`SYSTEM`] attribute for operations on the outbox.
 pub const OUTBOX: &str = "relaybus";

@@ -22,6 +22,7 @@
 
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use tokio::sync::Mutex;
@@ -73,6 +74,8 @@ impl Timers {
                 engine.observers.failure(Stage::Timers, error);
             }
             has_failed = result.is_err();
+            let fails: bool = has_failed || !self.0.lock().await.logged.is_empty();
+            engine.timers_fail.store(fails, Relaxed);
             engine
                 .clock
                 .sleep(engine.options.dispatcher.poll_interval)

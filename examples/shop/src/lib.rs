@@ -9,6 +9,7 @@
 
 pub mod events;
 pub mod handlers;
+pub mod metrics;
 pub mod orders;
 pub mod partners;
 #[cfg(test)]

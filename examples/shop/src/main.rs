@@ -9,6 +9,7 @@ use axum::routing::get;
 use relaybus::{BoxError, RelayBus, RetryPolicy, clock::parse_duration};
 use shop::Store;
 use shop::handlers::fulfilment;
+use shop::metrics::Metrics;
 use shop::orders::{self, Shop};
 use shop::partners::Partners;
 use tokio::net::TcpListener;
@@ -43,15 +44,20 @@ async fn main() -> Result<(), BoxError> {
         max_delay: Duration::from_hours(1),
         ..RetryPolicy::default()
     };
-    let bus = RelayBus::builder(store)
+    let metrics = Metrics::new()?;
+    let builder = RelayBus::builder(store)
         .source("shop")
         .version(env!("CARGO_PKG_VERSION"))
         .durable_subscriptions(true)
         .retry(retry)
-        .handler_timeout("30s")
+        .observer(metrics.observer())
+        .backlog_interval("30s")
         .module::<fulfilment>()
-        .provide(partners)
-        .build()?;
+        .provide(partners);
+    let bus = match setting("HANDLER_TIMEOUT", "30s").as_str() {
+        "none" => builder.build()?,
+        timeout => builder.handler_timeout(parse_duration(timeout)?).build()?,
+    };
     bus.start().await?;
 
     let remind_after = parse_duration(&setting("REMIND_AFTER", "3d"))?;
@@ -62,6 +68,7 @@ async fn main() -> Result<(), BoxError> {
         .layer(TraceLayer::new_for_http().make_span_with(DefaultMakeSpan::new().level(Level::INFO)))
         .route("/live", get(live))
         .route("/ready", get(ready))
+        .route("/metrics", get(move || async move { metrics.render() }))
         .with_state(Shop { bus: bus.clone(), remind_after, cancel_after });
     let listener = TcpListener::bind(setting("ADDRESS", "127.0.0.1:3000")).await?;
     tracing::info!("listening on http://{}", listener.local_addr()?);

@@ -65,6 +65,10 @@ async fn every_email_and_parcel_is_sent_once_despite_a_crash() {
     let account = reqwest::get(format!("{}/customers/{ANN}", shop.url)).await;
     let account: Value = account.unwrap().json().await.unwrap();
     assert_eq!(account, json!({ "owed": 3100, "spent": 100 }));
+    let metrics = reqwest::get(format!("{}/metrics", shop.url)).await;
+    let metrics: String = metrics.unwrap().text().await.unwrap();
+    let mut series = metrics.lines().filter(|line| line.starts_with("relaybus_"));
+    assert!(series.any(|line| line.contains(r#"service_name="shop""#)));
 
     shop.stop().await;
     let dead = shop.log().matches("delivery dead").count();

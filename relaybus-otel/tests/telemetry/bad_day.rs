@@ -22,9 +22,14 @@ pub(crate) struct Placed {}
 #[event("invoice.created.v1")]
 pub(crate) struct Invoiced {}
 
-/// Runs the scenario and returns the stopped bus. Its gauges exist until it is dropped.
+/// Runs the scenario.
+pub(crate) fn live_through(telemetry: &Telemetry) {
+    live_through_and(telemetry, || {});
+}
+
+/// Runs the scenario, and calls `before_stop` while the gauges still exist.
 #[tokio::main(flavor = "current_thread", start_paused = true)]
-pub(crate) async fn live_through(telemetry: &Telemetry) -> RelayBus {
+pub(crate) async fn live_through_and(telemetry: &Telemetry, before_stop: impl FnOnce()) {
     let broker = InMemoryBroker::new();
     let transport = broker.transport("broker", "shop");
     transport.fail_next_publishes(1);
@@ -56,8 +61,8 @@ pub(crate) async fn live_through(telemetry: &Telemetry) -> RelayBus {
     pass(300).await;
     faults.replace_plan(FaultPlan::new());
     pass(120).await;
+    before_stop();
     bus.stop().await.unwrap();
-    bus.any()
 }
 
 async fn flaky(_: Envelope<Placed>, context: HandlerContext) -> Result<(), BoxError> {

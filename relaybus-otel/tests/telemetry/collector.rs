@@ -17,7 +17,7 @@ use serde_json::Value;
 use tracing::{Instrument, info_span};
 use tracing_subscriber::{filter::Targets, prelude::*};
 
-use crate::bad_day::{Invoiced, Placed, live_through};
+use crate::bad_day::{Invoiced, Placed, live_through_and};
 
 #[test]
 fn every_metric_reaches_the_collector() {
@@ -28,8 +28,8 @@ fn every_metric_reaches_the_collector() {
     let meters = SdkMeterProvider::builder()
         .with_periodic_exporter(exporter.build().unwrap())
         .build();
-    let _bus = live_through(&Telemetry::global().meter_provider(&meters));
-    meters.force_flush().unwrap();
+    let telemetry = Telemetry::global().meter_provider(&meters);
+    live_through_and(&telemetry, || meters.force_flush().unwrap());
     let metrics = received(&collector, ["resourceMetrics", "scopeMetrics", "metrics"]);
     let arrived = metrics
         .iter()

@@ -7,9 +7,11 @@
     reason = "a test fails by panicking"
 )]
 
+mod alerts;
 mod bad_day;
 #[cfg(unix)]
 mod collector;
 mod metrics;
+mod scraped;
 mod shipped;
 mod spans;

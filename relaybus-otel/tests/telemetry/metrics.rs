@@ -162,7 +162,8 @@ async fn backlog_gauges_are_exported_only_while_the_backlog_size_is_known() {
     let gauges = || {
         let gauges = names::METRICS
             .iter()
-            .filter(|metric| metric.kind == Kind::Gauge);
+            .filter(|metric| metric.kind == Kind::Gauge)
+            .filter(|metric| !metric.name.starts_with("relaybus.worker."));
         gauges
             .flat_map(|metric| meters.series(*metric))
             .collect::<Vec<_>>()
@@ -180,23 +181,33 @@ async fn backlog_gauges_are_exported_only_while_the_backlog_size_is_known() {
     bus.publish_detached(Placed {}).delay("31s").await.unwrap();
     assert_eq!(gauges(), [""; 0]);
     pass(35).await;
-    assert_eq!(gauges(), [": 2", ": 30", "ship: 1", "ship: 30", "ship: 0"]);
+    assert_eq!(
+        gauges(),
+        [
+            ": 2", ": 30", "ship: 1", "ship: 30", "ship: 0", ": 0", "ship: 0"
+        ]
+    );
     bus.drain().await.unwrap();
     pass(30).await;
-    assert_eq!(gauges(), [": 0", ": 0", "ship: 0", "ship: 0", "ship: 0"]);
+    assert_eq!(
+        gauges(),
+        [
+            ": 0", ": 0", "ship: 0", "ship: 0", "ship: 0", ": 0", "ship: 0"
+        ]
+    );
 
     bus.store()
         .faults()
         .replace_plan(FaultPlan::new().seeded(1).fail(1.0));
     pass(30).await;
     assert_eq!(gauges(), [""; 0]);
+    meters.has(names::WORKER_PROBLEMS, "transport: 0");
     bus.store().faults().replace_plan(FaultPlan::new());
     pass(30).await;
     assert_eq!(meters.series(names::PENDING), [": 0"]);
 
     bus.stop().await.unwrap();
-    drop(bus);
-    pass(1).await;
+    assert_eq!(meters.series(names::WORKER_PROBLEMS), [""; 0]);
     assert_eq!(gauges(), [""; 0]);
 }
 

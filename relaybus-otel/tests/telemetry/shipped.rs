@@ -51,3 +51,55 @@ fn every_documented_alert_has_a_rule_that_passes_its_promtool_tests() {
         .unwrap();
     }
 }
+
+/// The variants of the core's private `Cause`, each with its row in the manual.
+const CAUSES: &[(&str, &str)] = &[
+    ("StoreLocked", "A lock blocks the store"),
+    ("TableLocked", "Handlers wait for a lock"),
+    ("KeyLocked", "Publishers wait for a key"),
+    ("Maintenance", "The database needs maintenance"),
+    ("Crashing", "Workers keep crashing"),
+    ("PoisonPaused", "A poison message is paused"),
+    ("Impaired", "A worker reports a problem"),
+    ("Unresponsive", "A worker does not respond"),
+    ("BrokenWorker", "A handler fails on one worker"),
+    ("WorkersDown", "No worker is running"),
+    ("Renamed", "A handler was renamed"),
+    ("Removed", "A handler was removed"),
+    ("Missed", "A handler has missed events"),
+    ("Failing", "Most attempts fail"),
+    ("Hung", "An attempt hangs"),
+    ("TimerOverdue", "A timer is overdue"),
+    ("Dead", "A handler has dead letters"),
+    ("KeyBlocked", "A key is blocked"),
+    ("Behind", "A handler falls behind"),
+    ("Interrupted", "An admin action is unfinished"),
+    ("Backfilling", "A backfill is running"),
+    ("Paused", "A handler or key is paused"),
+    ("Retrying", "Many retries are far off"),
+];
+
+#[test]
+fn the_docs_name_an_alert_or_none_for_every_cause_that_status_reports() {
+    let variants: Vec<&str> = include_str!("../../../relaybus/src/admin/problems/rank.rs")
+        .lines()
+        .skip_while(|line| !line.ends_with("enum Cause {"))
+        .take_while(|line| *line != "}")
+        .filter(|line| !line.contains("//"))
+        .filter_map(|line| line.trim().strip_suffix(','))
+        .collect();
+    let (rows, alerts) = (table("Cause"), first_column("Alert"));
+    assert_eq!(variants.len(), rows.len(), "{variants:?}");
+    for variant in variants {
+        let cause = CAUSES.iter().find(|cause| cause.0 == variant);
+        let start = cause.map(|cause| format!("| {} |", cause.1));
+        let row = start.and_then(|start| rows.iter().find(|row| row.starts_with(&start)));
+        let row = row.unwrap_or_else(|| panic!("`{variant}` has no row"));
+        assert!(
+            row.contains("| None") || row.contains("| `RelayBus"),
+            "{row}"
+        );
+        let mut named = row.split('`').filter(|word| word.starts_with("RelayBus"));
+        assert!(named.all(|name| alerts.contains(&name)), "{row}");
+    }
+}

@@ -3,6 +3,7 @@
 
 use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use futures_util::FutureExt;
@@ -10,10 +11,11 @@ use tokio::sync::Mutex;
 
 use super::reporter::{Reporter, current_reading};
 use super::{subscribing, supervise};
+use crate::dispatch::Shared;
 use crate::engine::{DEFAULT_PURGE_BATCH, Engine};
 use crate::error::Result;
 use crate::escaped::Escaped;
-use crate::observe::{BacklogRead, Interest, Stage};
+use crate::observe::{BacklogRead, Interest, LongestAttempt, Stage, WorkerChecked};
 use crate::store::{
     EventStore, PurgeRequest, Purged, Statistics, StoreTransaction, TransactionOptions,
 };
@@ -26,7 +28,7 @@ const TRANSACTION_PROBE_INTERVAL: Duration = Duration::from_secs(3);
 /// How often the payloads of finished events are erased.
 const ERASE_INTERVAL: Duration = Duration::from_secs(60);
 
-pub(super) fn start(engine: &Arc<Engine>) -> Vec<AbortOnDrop> {
+pub(super) fn start(engine: &Arc<Engine>, dispatchers: &Arc<Shared>) -> Vec<AbortOnDrop> {
     let mut tasks = subscribing::start(engine);
     let retention = &engine.options.retention;
     if engine.erases_payloads() {
@@ -72,6 +74,11 @@ pub(super) fn start(engine: &Arc<Engine>) -> Vec<AbortOnDrop> {
             Stage::Backlog,
             read,
         ));
+        // A separate task, because reading the backlog can hang.
+        let dispatchers = dispatchers.clone();
+        let check = move |engine| check_worker_regularly(engine, dispatchers.clone(), interval);
+        let task = supervise::spawn(engine, "worker check task", Stage::Backlog, check);
+        tasks.push(task);
     }
     tasks
 }
@@ -160,6 +167,35 @@ async fn read_backlog(engine: &Engine) -> Result {
         .observers
         .call(Interest::BACKLOG, |observer| observer.backlog(&report));
     Ok(())
+}
+
+async fn check_worker_regularly(engine: Arc<Engine>, dispatchers: Arc<Shared>, interval: Duration) {
+    loop {
+        engine.clock.sleep(interval).await;
+        check_worker(&engine, &dispatchers);
+    }
+}
+
+fn check_worker(engine: &Engine, dispatchers: &Shared) {
+    let by_kind = engine.problems_by_kind();
+    let mut problems = Vec::from(by_kind.map(|(kind, texts)| (kind, texts.len())));
+    // The worker's report omits timers, because `status` finds overdue ones in the store.
+    problems.push(("timers", usize::from(engine.timers_fail.load(Relaxed))));
+    let (overdue, now) = (dispatchers.overdue.now(), engine.clock.monotonic());
+    let longest = engine.handlers.by_id.values().map(|spec| {
+        let own = overdue.iter().filter(|one| one.handler == spec.id);
+        LongestAttempt {
+            handler: &spec.id,
+            duration: now.saturating_sub(own.map(|one| one.began).min().unwrap_or(now)),
+            timeout: spec.timeout,
+        }
+    });
+    let report = WorkerChecked {
+        problems: &problems,
+        longest_attempts: &Vec::from_iter(longest),
+    };
+    let observers = &engine.observers;
+    observers.call(Interest::BACKLOG, |one| one.worker_checked(&report));
 }
 
 /// Probes the store whenever no other call has reached it recently.

@@ -503,7 +503,7 @@ impl<S: EventStore> RelayBusBuilder<S> {
     }
 
     /// Makes the running bus read backlog statistics from the store at this interval and pass them to
-    /// [`Observer::backlog`]. Disabled by default.
+    /// [`Observer::backlog`]. The bus calls [`Observer::worker_checked`] at the same interval. Disabled by default.
     pub fn backlog_interval(mut self, interval: impl IntoDuration) -> Self {
         let interval = self.duration("backlog_interval", interval);
         if interval.is_zero() {

@@ -108,6 +108,10 @@ impl Lifecycle {
 impl Engine {
     /// What currently keeps the dispatcher, a transport or a schedule from doing its work.
     pub(super) fn problems(&self) -> Vec<String> {
+        self.problems_by_kind().map(|(_, texts)| texts).concat()
+    }
+
+    pub(super) fn problems_by_kind(&self) -> [(&'static str, Vec<String>); 4] {
         let of_store = self.store_answers.dispatch_error();
         let of_store =
             of_store.map(|error| format!("It cannot claim or complete deliveries: {error}."));
@@ -121,12 +125,12 @@ impl Engine {
             Some(format!("Its transport `{name}` has a problem: {problem}."))
         });
         let of_schedules = lock(&self.schedule_problems).clone().into_values();
-        of_store
-            .into_iter()
-            .chain(of_transactions)
-            .chain(of_transports)
-            .chain(of_schedules)
-            .collect()
+        [
+            ("store", Vec::from_iter(of_store)),
+            ("transactions", Vec::from_iter(of_transactions)),
+            ("transport", of_transports.collect()),
+            ("recurring", of_schedules.collect()),
+        ]
     }
 
     /// Probes the store by querying its time. Returns whether the store has a clock of its own.

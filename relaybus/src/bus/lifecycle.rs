@@ -311,7 +311,7 @@ impl Lifecycle {
             let start = |one| Dispatcher::start(engine, self.states(), &self.dispatchers, one);
             dispatchers.extend(Assignment::of_a_bus(engine).map(start));
         }
-        tasks.extend(background::start(engine));
+        tasks.extend(background::start(engine, &self.dispatchers));
         if engine.store.capabilities().timers {
             let timers: Arc<Timers> = self.timers.clone();
             tasks.push(super::supervise::spawn(

@@ -17,7 +17,7 @@ use crate::dispatch::{ManualRuns, Phase};
 use crate::engine::Engine;
 use crate::error::{Error, Result};
 use crate::escaped::Escaped;
-use crate::observe::Stage;
+use crate::observe::{Interest, Stage};
 use crate::store::EventStore;
 use crate::task;
 
@@ -137,6 +137,8 @@ impl Stop {
             .await;
         }
         let closed = close(&lifecycle, times).await;
+        let observers = &engine.observers;
+        observers.call(Interest::BACKLOG, |observer| observer.bus_stopped());
         self.result.graceful = abandoned.iter().all(Option::is_none) && manual_runs_ended && closed;
         self.result.abandoned_deliveries = abandoned.iter().flatten().sum();
         self.result.duration = engine.clock.monotonic().saturating_sub(times.began);

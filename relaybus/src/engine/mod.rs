@@ -111,6 +111,8 @@ pub(crate) struct Engine {
     pub(crate) compare_health: tokio::sync::Notify,
     /// Why recurring events cannot be published, by the name of the schedule.
     pub(crate) schedule_problems: Mutex<BTreeMap<String, String>>,
+    /// Whether the latest pass over the due timers failed, or left a timer that cannot fire.
+    pub(crate) timers_fail: AtomicBool,
     pub(crate) warned_unrouted: Mutex<HashSet<EventType>>,
     pub(crate) warned_ignored: Mutex<HashSet<EventType>>,
     /// Routes, each with a former name that it has sent under the present one.

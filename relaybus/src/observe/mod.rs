@@ -19,8 +19,8 @@ pub use attempt::AttemptInfo;
 pub(crate) use attempt::log_attempt;
 pub use reports::{
     BacklogRead, ClaimFinished, DeliveryCompleted, DeliveryDead, FailureCaught, HandlerFinished,
-    HandlerOverdue, HandlerStarted, InvalidMessage, LeaseLost, PublishFinished, ReceiveFinished,
-    RetryScheduled, TransportSent,
+    HandlerOverdue, HandlerStarted, InvalidMessage, LeaseLost, LongestAttempt, PublishFinished,
+    ReceiveFinished, RetryScheduled, TransportSent, WorkerChecked,
 };
 
 /// The set of hooks that an [`Observer`] wants the bus to call. Combine values with `|`.
@@ -41,7 +41,7 @@ impl Interest {
     pub const SEND: Self = Self(1 << 3);
     /// Subscribes to [`Observer::receive_finished`] and [`Observer::invalid_message`].
     pub const RECEIVE: Self = Self(1 << 4);
-    /// Subscribes to [`Observer::backlog`].
+    /// Subscribes to [`Observer::backlog`], [`Observer::worker_checked`] and [`Observer::bus_stopped`].
     pub const BACKLOG: Self = Self(1 << 5);
     /// Subscribes to [`Observer::delivery_completed`], [`Observer::retry_scheduled`], [`Observer::delivery_dead`]
     /// and [`Observer::lease_lost`].
@@ -152,6 +152,10 @@ pub trait Observer: Send + Sync + 'static {
     fn invalid_message(&self, report: &InvalidMessage<'_>) {}
     /// Called with backlog statistics, at the builder's `backlog_interval`.
     fn backlog(&self, report: &BacklogRead<'_>) {}
+    /// Called with this worker's state, at the builder's `backlog_interval`, even while the store is unavailable.
+    fn worker_checked(&self, report: &WorkerChecked<'_>) {}
+    /// Called when the bus has stopped. Its last reports of the backlog and of the worker are then out of date.
+    fn bus_stopped(&self) {}
     /// Called when the store has durably recorded a delivery as completed.
     fn delivery_completed(&self, report: &DeliveryCompleted<'_>) {}
     /// Called when an attempt has failed and a retry has been scheduled.

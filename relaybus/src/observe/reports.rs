@@ -201,6 +201,29 @@ pub struct BacklogRead<'a> {
     pub rate_limits: &'a [crate::store::RateLimit],
 }
 
+/// The state of this worker, passed to [`Observer::worker_checked`](super::Observer::worker_checked).
+#[derive(Debug)]
+#[non_exhaustive]
+pub struct WorkerChecked<'a> {
+    /// The number of current problems of each kind, including the kinds that have none. The kinds are `store`,
+    /// `transactions`, `transport`, `recurring` and `timers`. A later release may add more.
+    pub problems: &'a [(&'static str, usize)],
+    /// One entry for each handler and route of the bus.
+    pub longest_attempts: &'a [LongestAttempt<'a>],
+}
+
+/// The longest running attempt of one handler or route on this worker.
+#[derive(Debug)]
+#[non_exhaustive]
+pub struct LongestAttempt<'a> {
+    /// The id of the handler or route.
+    pub handler: &'a HandlerId,
+    /// How long the attempt has been running. It is zero unless an attempt is [overdue](HandlerOverdue).
+    pub duration: Duration,
+    /// The handler's timeout for one attempt.
+    pub timeout: Option<Duration>,
+}
+
 /// A delivery that has completed, passed to [`Observer::delivery_completed`](super::Observer::delivery_completed).
 #[derive(Debug)]
 #[non_exhaustive]

@@ -48,14 +48,14 @@ fn prometheus_answers_every_query_of_the_dashboard() {
     let _running = Process::start(quickstart, &folder.0).unwrap();
 
     let queries = queries();
-    assert_eq!(queries.len(), 28);
+    assert_eq!(queries.len(), 32);
     for query in queries {
         // Both comparisons are false for NaN. The `max` queries may return 0, because a backlog can be empty.
         let test = if query.starts_with("max") { ">=" } else { ">" };
         has_data(&format!("({query}) {test} 0"));
     }
     has_data(
-        r#"ALERTS{alertname="RelayBusDeadLetters", service_name="quickstart", messaging_consumer_group_name="archive", error_type="RELAYBUS_NON_RETRYABLE"}"#,
+        r#"ALERTS{alertname="RelayBusDeadLetters", service_name="quickstart", messaging_consumer_group_name="archive"}"#,
     );
     has_data(r#"ALERTS{alertname="RelayBusLeaseLost", service_name="second"}"#);
     // The alert rules' own tests use synthetic series, so check here that the metrics in the rules really exist.
@@ -64,7 +64,7 @@ fn prometheus_answers_every_query_of_the_dashboard() {
     let words = rules.split(|letter: char| !letter.is_alphanumeric() && letter != '_');
     words
         .filter(|word| word.starts_with("relaybus_") || *word == "target_info")
-        .filter(|word| *word != "relaybus_failure_stage")
+        .filter(|word| !["relaybus_failure_stage", "relaybus_problem_kind"].contains(word))
         .for_each(has_data);
 }
 

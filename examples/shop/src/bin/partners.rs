@@ -41,7 +41,8 @@ async fn main() -> std::io::Result<()> {
     axum::serve(listener, app).await
 }
 
-/// Simulates the email provider, which responds to the first request for each key with 503.
+/// Simulates the email provider, which responds to the first request for each key with 503. It never responds to an
+/// email for `hang@example.com`.
 async fn mail(
     State(requests): SharedRequests,
     headers: HeaderMap,
@@ -49,6 +50,9 @@ async fn mail(
 ) -> StatusCode {
     if !mail["to"].as_str().unwrap().contains('@') {
         return StatusCode::UNPROCESSABLE_ENTITY;
+    }
+    if mail["to"] == "hang@example.com" {
+        pending::<()>().await;
     }
     let mut requests = requests.lock().unwrap();
     if requests.seen.insert(key(&headers)) {
