@@ -7,11 +7,13 @@
     reason = "a test fails by panicking"
 )]
 
+mod alerts;
 mod bad_day;
 #[cfg(unix)]
 mod collector;
 mod handler_context;
 mod metrics;
+mod scraped;
 mod shipped;
 mod spans;
 mod waits;
