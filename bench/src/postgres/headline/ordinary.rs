@@ -2,6 +2,7 @@
 
 use std::future::ready;
 use std::process::Command;
+use std::time::Duration;
 
 use relaybus::{BoxError, Envelope, Handler, RelayBus};
 use relaybus_servers::Folder;
@@ -19,6 +20,8 @@ use crate::headline::{Measurement, Scenario, ordinary};
 use crate::postgres::drains::Noop;
 use crate::processes::Started;
 
+/// The warm-up is a burst, after which relaybus repeats the notifications of the application's transactions frequently for five seconds.
+const PAUSE_AFTER_WARM_UP: Duration = Duration::from_secs(6);
 const POOLER_SETTINGS: &str =
     "max_prepared_statements = 200\nignore_startup_parameters = extra_float_digits";
 
@@ -114,11 +117,22 @@ async fn write(pool: PgPool, order: Order) -> Result<(), BoxError> {
 
 async fn measure<F>(
     testbed: &mut Testbed,
-    run: impl FnMut(Arrivals) -> F,
+    mut run: impl FnMut(Arrivals) -> F,
 ) -> Result<Measurement, BoxError>
 where
     F: Future<Output = Result<Observed, BoxError>>,
 {
     testbed.settle().await?;
+    let pauses = testbed.cell.scenario == Scenario::PerSecond(20);
+    let run = |arrivals: Arrivals| {
+        let (is_warm_up, running) = (arrivals.first == 0, run(arrivals));
+        async move {
+            let observed = running.await;
+            if pauses && is_warm_up {
+                tokio::time::sleep(PAUSE_AFTER_WARM_UP).await;
+            }
+            observed
+        }
+    };
     ordinary::measure(testbed.cell, || testbed.server_cpu(), run).await
 }
