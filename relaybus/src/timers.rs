@@ -74,13 +74,23 @@ impl Timers {
                 engine.observers.failure(Stage::Timers, error);
             }
             has_failed = result.is_err();
-            let fails: bool = has_failed || !self.0.lock().await.logged.is_empty();
+            let fails = has_failed || self.check().await.is_err();
             engine.timers_fail.store(fails, Relaxed);
             engine
                 .clock
                 .sleep(engine.options.dispatcher.poll_interval)
                 .await;
         }
+    }
+
+    /// Fails if the latest pass has left a timer that cannot fire.
+    pub(crate) async fn check(&self) -> Result {
+        let memory = self.0.lock().await;
+        let Some(name) = memory.logged.keys().min().map(Escaped) else {
+            return Ok(());
+        };
+        let message = format!("the timer `{name}` cannot fire: see the log for the cause");
+        Err(Error::store(message, None))
     }
 
     /// Fires the due timers. A manual run leaves none to another bus, and passes the check that ends it at a shutdown.
@@ -238,6 +248,7 @@ impl Pass<'_> {
         for queue in &self.queues {
             let firing = self.fire(queue, QUEUE_LOCK_TIMEOUT).await?;
             if let Firing::Committed(_) = firing {
+                self.memory.logged.remove(&queue[0].timer.name);
                 continue;
             }
             self.memory.queued_until = queue[0].place().filter(|_| self.queues.len() > 1);

@@ -2,7 +2,7 @@
 //!
 //! Version 1 has the handler `ledger` for [`Opened`]. In version 2, `ledger` also takes [`Closed`], and the new handler
 //! `audit` takes both types with a backfill. The processes write what they publish and handle to one journal.
-//! A `cron` process only publishes a recurring event every second.
+//! A `cron` process only publishes a recurring event every second. A `stuck` process never finishes a call.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -10,7 +10,10 @@ use std::time::Duration;
 
 use relaybus::recurring::{CatchUp, Recurring, cron};
 use relaybus::store::{AnyFamily, AnySession, AnyStore, EventStore, forward_store};
-use relaybus::{AnyTransaction, Backfill, BoxError, Envelope, Event, Handler, RelayBus, Result};
+use relaybus::{
+    AnyTransaction, Backfill, BoxError, DispatcherOptions, Envelope, Event, Handler, RelayBus,
+    Result,
+};
 use rustix::process::{Signal, getpid, kill_process};
 use serde::{Deserialize, Serialize};
 
@@ -86,7 +89,7 @@ pub fn numbers(journal: &Path, label: &str) -> Vec<u32> {
 pub fn main_of_process(arguments: &[String]) -> Result<(), BoxError> {
     let [address, name, journal, role, number] = arguments else {
         return Err(
-            "usage: deployment-member <address> <name> <journal> api|v1|v2|limited|cron <number>"
+            "usage: deployment-member <address> <name> <journal> api|v1|v2|limited|stuck|cron <number>"
                 .into(),
         );
     };
@@ -103,6 +106,9 @@ pub fn main_of_process(arguments: &[String]) -> Result<(), BoxError> {
             });
             if role == "limited" {
                 return crate::limited::work(store, journal, input).await;
+            }
+            if role == "stuck" {
+                return hang_in_calls(store, journal, input).await;
             }
             if role == "api" {
                 return publish(store, journal, number, || input.is_finished()).await;
@@ -134,6 +140,22 @@ pub fn main_of_process(arguments: &[String]) -> Result<(), BoxError> {
             worker.stop().await?;
             Ok(())
         })
+}
+
+/// Runs a transactional `ledger` whose calls never return, until `stopped`.
+async fn hang_in_calls(store: AnyStore, path: &Path, stopped: impl Future) -> Result<(), BoxError> {
+    let journal = Journal::open(path)?;
+    let ledger = Handler::transactional::<Opened, _>("ledger", move |event, _, _| {
+        journal.write(&format_args!("began {}", event.payload.number));
+        Box::pin(std::future::pending())
+    });
+    let bus = RelayBus::builder(store)
+        .dispatcher(DispatcherOptions::default().concurrency(2).lease("4s"))
+        .handler(ledger)
+        .build()?;
+    start(&bus).await?;
+    stopped.await;
+    Ok(())
 }
 
 /// Publishes events in transactions. Once version 2 of the worker has started, every third event is a `Closed`.

@@ -33,6 +33,7 @@ page!(Handlers, include_str!("../../docs/handlers.md"));
 page!(Batches, include_str!("../../docs/batches.md"));
 page!(Subscriptions, include_str!("../../docs/subscriptions.md"));
 page!(Changing, include_str!("../../docs/changing.md"));
+page!(Jobs, include_str!("../../docs/jobs.md"));
 page!(Scaling, include_str!("../../docs/scaling.md"));
 page!(Scheduling, include_str!("../../docs/scheduling.md"));
 page!(RateLimits, include_str!("../../docs/rate-limits.md"));

@@ -106,6 +106,7 @@ const SMOKE_TESTS: &[(&str, &str)] = &[
     ("operate", "browser::dashboard_pages_update_live"),
     ("features", "_loses_no_event_in_any_deployment_order"),
     ("features", "mongodb::global_concurrency_and_global_rate_"),
+    ("features", "mongodb::a_job_"),
     ("mongodb", "sharded::a_batch_reaches_a_shard_"),
     ("mail", "sealing::an_encrypted_reset_link_"),
     ("lab", "command_line::the_lab_passes_on_postgres"),

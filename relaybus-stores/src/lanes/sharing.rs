@@ -174,7 +174,7 @@ impl<const ALL: usize> OwnedLanes<ALL> {
 
     /// Reports in a sweep's result which lanes the worker does not claim from.
     pub(crate) fn report_missing(&self, turn: &mut Turn) {
-        turn.shares_lanes |= self.foreign > 0;
+        turn.has_unverified_peers |= self.foreign > 0;
         turn.has_unseen_lanes |= self.active.count() + self.foreign < ALL;
     }
 

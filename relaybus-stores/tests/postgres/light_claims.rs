@@ -28,6 +28,45 @@ const FAULTS: [(&str, &str); 8] = [
 #[tokio::test]
 async fn a_light_claim_matches_the_full_claim_unless_a_fault_is_planted() {
     let schema = Schema::new();
+    let (mut connection, light) = prepare(&schema).await;
+    let keyed_claims = compare(&mut connection, &light).await.unwrap();
+    assert!(keyed_claims > SEEDS / 10, "{keyed_claims}");
+    for (right, wrong) in FAULTS {
+        let result = compare(&mut connection, &light.replace(right, wrong)).await;
+        assert!(result.is_err(), "`{wrong}` in place of `{right}`");
+    }
+}
+
+#[tokio::test]
+async fn a_light_claim_records_no_more_keys_than_a_handler_has_slots() {
+    let schema = Schema::new();
+    let (mut connection, light) = prepare(&schema).await;
+    run(&mut connection, format!("PREPARE turn_light AS {light}")).await;
+    // The handlers have 2 and 4 slots. A claim that declines records nothing.
+    for (keys, expected) in [([2, 4], 6), ([0, 3], 3), ([3, 0], 0), ([1, 5], 0)] {
+        let mut state = State::default();
+        state.lists.insert("slots", vec![2, 4]);
+        for (handler, count) in [(1, keys[0]), (2, keys[1])] {
+            for key in 0..count {
+                let id = state.rows.len() + 1;
+                state.rows.push(format!(
+                    "({id}, {handler}, {key}, 1, 0, to_timestamp(10), false, false, 0, NULL, 'e')"
+                ));
+            }
+        }
+        let read = "SELECT coalesce(cardinality(in_flight), 0) FROM relaybus_sessions; ROLLBACK";
+        let rows = run(
+            &mut connection,
+            state.claim("turn_light").replace("ROLLBACK", read),
+        )
+        .await;
+        let recorded: i32 = rows.last().unwrap().get(0);
+        assert_eq!(recorded, expected, "{keys:?}");
+    }
+}
+
+/// Creates the tables and a session. Returns a connection that has prepared `turn`, and the light statement.
+async fn prepare(schema: &Schema) -> (PgConnection, String) {
     let store = schema.builder().build().unwrap();
     store.setup().await.unwrap();
     let texts: HashMap<String, String> = store.texts().into_iter().collect();
@@ -39,14 +78,8 @@ async fn a_light_claim_matches_the_full_claim_unless_a_fault_is_planted() {
         schema.name, texts["turn"]
     );
     run(&mut connection, setup).await;
-    let light = &texts["turn_light_keyed"];
-    let keyed_claims = compare(&mut connection, light).await.unwrap();
-    assert!(keyed_claims > SEEDS / 10, "{keyed_claims}");
-    for (right, wrong) in FAULTS {
-        let result = compare(&mut connection, &light.replace(right, wrong)).await;
-        assert!(result.is_err(), "`{wrong}` in place of `{right}`");
-    }
     store.close().await.unwrap();
+    (connection, texts["turn_light_keyed"].clone())
 }
 
 /// Returns how many light claims took a key, or the first difference.
@@ -208,7 +241,9 @@ impl State {
             "always" => "false",
             "handlers" => "'{1,2}'",
             "masks" => r"ARRAY['\x01', '\x01']::bytea[]",
-            "slots" | "unkeyed_rows" | "keyed_rows" => "'{99,99}'",
+            "slots" | "unkeyed_rows" | "keyed_rows" if !self.lists.contains_key(name) => {
+                "'{99,99}'"
+            }
             "unkeyed_at" | "keyed_at" => "ARRAY[to_timestamp(5), to_timestamp(5)]",
             "unkeyed_id" | "keyed_id" => "'{0,0}'",
             list => {

@@ -172,30 +172,26 @@ async fn read_backlog(engine: &Engine) -> Result {
 async fn check_worker_regularly(engine: Arc<Engine>, dispatchers: Arc<Shared>, interval: Duration) {
     loop {
         engine.clock.sleep(interval).await;
-        check_worker(&engine, &dispatchers);
+        let by_kind = engine.problems_by_kind();
+        let mut problems = Vec::from(by_kind.map(|(kind, texts)| (kind, texts.len())));
+        // The worker's report omits timers, because `status` finds overdue ones in the store.
+        problems.push(("timers", usize::from(engine.timers_fail.load(Relaxed))));
+        let (overdue, now) = (dispatchers.overdue.now(), engine.clock.monotonic());
+        let longest = engine.handlers.by_id.values().map(|spec| {
+            let own = overdue.iter().filter(|one| one.handler == spec.id);
+            LongestAttempt {
+                handler: &spec.id,
+                duration: now.saturating_sub(own.map(|one| one.began).min().unwrap_or(now)),
+                timeout: spec.timeout,
+            }
+        });
+        let report = WorkerChecked {
+            problems: &problems,
+            longest_attempts: &Vec::from_iter(longest),
+        };
+        let observers = &engine.observers;
+        observers.call(Interest::BACKLOG, |one| one.worker_checked(&report));
     }
-}
-
-fn check_worker(engine: &Engine, dispatchers: &Shared) {
-    let by_kind = engine.problems_by_kind();
-    let mut problems = Vec::from(by_kind.map(|(kind, texts)| (kind, texts.len())));
-    // The worker's report omits timers, because `status` finds overdue ones in the store.
-    problems.push(("timers", usize::from(engine.timers_fail.load(Relaxed))));
-    let (overdue, now) = (dispatchers.overdue.now(), engine.clock.monotonic());
-    let longest = engine.handlers.by_id.values().map(|spec| {
-        let own = overdue.iter().filter(|one| one.handler == spec.id);
-        LongestAttempt {
-            handler: &spec.id,
-            duration: now.saturating_sub(own.map(|one| one.began).min().unwrap_or(now)),
-            timeout: spec.timeout,
-        }
-    });
-    let report = WorkerChecked {
-        problems: &problems,
-        longest_attempts: &Vec::from_iter(longest),
-    };
-    let observers = &engine.observers;
-    observers.call(Interest::BACKLOG, |one| one.worker_checked(&report));
 }
 
 /// Probes the store whenever no other call has reached it recently.

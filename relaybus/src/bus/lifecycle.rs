@@ -23,7 +23,7 @@ use crate::transport::Inbox;
 
 /// The life of a bus, and what it starts with.
 pub(crate) struct Lifecycle {
-    timers: Arc<Timers>,
+    pub(super) timers: Arc<Timers>,
     pub(super) engine: Arc<Engine>,
     /// The roles and modules that the boot checks.
     declarations: Declarations,
@@ -159,6 +159,9 @@ impl Lifecycle {
     /// The dispatchers that `until_idle` waits for.
     pub(super) fn running_dispatchers(&self) -> Result<Vec<Arc<Assignment>>> {
         let cause = match &*self.lock() {
+            State::Running(running) if running.dispatchers.iter().any(Dispatcher::has_ended) => {
+                "has lost a dispatcher: restart the process"
+            }
             State::Running(Running { dispatchers, .. }) if !dispatchers.is_empty() => {
                 return Ok(dispatchers
                     .iter()

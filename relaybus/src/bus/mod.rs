@@ -313,13 +313,13 @@ impl<S: EventStore> RelayBus<S> {
     ///
     /// It covers all handlers and routes, due timers and ticks, the events that handlers publish meanwhile, and due work
     /// under a global rate. It does not wait for delays, retries that are not due, pauses, parked keys, a broker's messages
-    /// or another live worker's deliveries. It keeps waiting while claims fail, so bound it with a timeout.
+    /// or another live worker's deliveries. It keeps waiting while the store fails, so bound it with a timeout.
     ///
     /// # Errors
     /// - `RELAYBUS_LIFECYCLE` if the bus is not running, stops meanwhile or has no dispatcher, or if one of its handlers
     ///   calls this method.
     /// - The error of a failing schedule or of firing timers, after the due deliveries have run.
-    /// - The store's error, if a query for the remaining work fails.
+    /// - The store's error, if a query for the remaining work fails and is not retryable.
     ///
     /// # Cancel safety
     /// Cancel safe: dropping the future ends only the wait, and the handlers keep running.

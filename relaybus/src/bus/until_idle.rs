@@ -13,7 +13,7 @@
 //! | Another worker stops, or gives lanes away | The sessions are read before the last sweep, which takes those lanes or reports them as unseen. |
 //! | The store fails | A dispatcher does not respond before its claims succeed. |
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -28,14 +28,14 @@ use crate::error::{Error, Result};
 use crate::handler_id::HandlerId;
 use crate::panics::lock;
 use crate::store::operate::{AdminStore, Delivery, Listing};
-use crate::store::{Database, EventStore, PauseSet};
+use crate::store::{Database, EventStore, PauseSet, RateLimits};
 
 /// The longest pause between two rounds.
 const MAX_PAUSE: Duration = Duration::from_secs(1);
 /// Allows for the error in a store's estimate of when a lease expires.
 const EXPIRY_MARGIN: Duration = Duration::from_millis(100);
 /// Behind this many blocked deliveries, a handler is assumed to have one that can run.
-const MAX_BLOCKED: usize = 32;
+const MAX_BLOCKED: usize = 1_000;
 
 impl Lifecycle {
     pub(super) async fn until_idle(&self) -> Result {
@@ -61,10 +61,10 @@ impl Lifecycle {
             let dispatchers = self.running_dispatchers()?;
             self.dispatchers.manual_runs.all_ended().await;
             let published = self.publish_due().await;
-            let has_work = !previous.is_empty()
-                && self
-                    .has_work(&dispatchers, &previous, &mut expiries)
-                    .await?;
+            let has_work = match self.has_work(&dispatchers, &previous, &mut expiries).await {
+                Err(error) if error.is_retryable() => true,
+                result => result?,
+            };
             if has_work {
                 let pause = engine.options.dispatcher.poll_interval.min(MAX_PAUSE);
                 engine.clock.sleep(pause).await;
@@ -78,7 +78,7 @@ impl Lifecycle {
             // A response is missing if its dispatcher has panicked or stopped.
             let reports = responses.await.unwrap_or_default();
             if !has_work && !reports.is_empty() && reports == previous {
-                return published;
+                return published.and(self.timers.check().await);
             }
             previous = reports;
         }
@@ -114,13 +114,16 @@ impl Lifecycle {
             }
         }
         let paused = PauseSet::from_iter(store.pauses().await?.into_iter().map(|one| one.target));
+        let limits = RateLimits::from_iter(&store.rate_limits().await?);
         for (dispatcher, report) in dispatchers.iter().zip(reports) {
             for (spec, _) in &dispatcher.handlers {
                 let is_in_doubt = match report.remaining {
                     Remaining::WithOthers => has_live_owners.get(&spec.id) != Some(&true),
                     remaining => remaining == Remaining::Unseen,
                 };
-                if is_in_doubt && has_due(store, &spec.id, &paused, now).await? {
+                let is_held =
+                    paused.blocks(&spec.id, None) || limits.on(&spec.id, None, now).is_some();
+                if is_in_doubt && !is_held && has_due(store, &spec.id, &paused, now).await? {
                     return Ok(true);
                 }
             }
@@ -140,14 +143,21 @@ async fn has_due(
         let is_due = one.due_at <= now || one.session.is_some();
         is_due && !one.is_parked && !paused.blocks(handler, one.key.as_ref())
     };
-    let listing = Listing::Unfinished(handler.clone());
-    let page = store.page(&listing, None, MAX_BLOCKED).await?;
-    for delivery in page.items.iter().filter(|one| can_run(one)) {
-        let chain = store.chain(delivery).await?;
-        if chain.is_none_or(|chain| can_run(&chain.first)) {
-            return Ok(true);
+    let (listing, mut seen_keys) = (Listing::Unfinished(handler.clone()), HashSet::new());
+    // The first delivery usually decides.
+    for limit in [1, MAX_BLOCKED] {
+        let page = store.page(&listing, None, limit).await?;
+        for delivery in &page.items {
+            if can_run(delivery)
+                && seen_keys.insert(delivery.key.clone())
+                && (store.chain(delivery).await?).is_none_or(|chain| can_run(&chain.first))
+            {
+                return Ok(true);
+            }
+        }
+        if page.next.is_none() || page.items.iter().any(|one| one.due_at > now) {
+            return Ok(false);
         }
     }
-    let is_cut = page.next.is_some() && page.items.iter().all(|one| one.due_at <= now);
-    Ok(is_cut && !paused.blocks(handler, None))
+    Ok(true)
 }

@@ -22,7 +22,11 @@ use crate::store::{
 };
 
 impl State {
-    pub(super) fn open_session(&mut self, request: &SessionRequest) -> i64 {
+    pub(super) fn open_session(
+        &mut self,
+        request: &SessionRequest,
+        liveness: std::sync::Arc<()>,
+    ) -> i64 {
         for handler in &request.scheduled {
             let queue = self.queue_of(handler);
             self.queues[queue].due.keep_by_queue();
@@ -38,6 +42,7 @@ impl State {
             expires_at,
             seen: request.now,
             held: Default::default(),
+            liveness,
         };
         self.sessions.insert(self.last_session, row);
         self.last_session

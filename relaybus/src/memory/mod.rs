@@ -211,6 +211,7 @@ pub struct MemorySession {
     shared: Arc<Shared>,
     id: i64,
     after_crash: AfterCrash,
+    _liveness: Arc<()>,
 }
 
 impl MemorySession {
@@ -325,11 +326,13 @@ impl EventStore for MemoryStore {
     }
 
     async fn open_session(&self, request: &SessionRequest) -> Result<MemorySession> {
-        let id = self.shared.lock().open_session(request);
+        let liveness = Arc::new(());
+        let id = self.shared.lock().open_session(request, liveness.clone());
         Ok(MemorySession {
             shared: self.shared.clone(),
             id,
             after_crash: request.after_crash.clone(),
+            _liveness: liveness,
         })
     }
 
@@ -452,6 +455,8 @@ impl State {
         }
         if request.sweep {
             turn.taken_over = self.take_over_expired(session, after_crash, request);
+            let mut all = self.sessions.values();
+            turn.has_unverified_peers = all.any(|row| Arc::strong_count(&row.liveness) == 1);
             turn.paused = Some(self.paused.targets());
             turn.rate_limits = Some(self.rate_limits.list());
         }

@@ -283,6 +283,8 @@ pub(super) struct SessionRow {
     /// The time of its last turn.
     pub(super) seen: Timestamp,
     pub(super) held: HashSet<Place>,
+    /// Shared with the `MemorySession`, until its worker drops it.
+    pub(super) liveness: Arc<()>,
 }
 
 /// Everything that is stored. One mutex is around all of it.

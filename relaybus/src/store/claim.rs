@@ -241,9 +241,9 @@ pub struct Turn {
     /// that the session holds for them has an unclaimed one. It counts only with `wakes_by_name`, and without `more` or `full`.
     #[doc(hidden)]
     pub caught_up: Vec<HandlerId>,
-    /// Not public API. Whether a sweep found that other sessions own lanes of this session's handlers.
+    /// Not public API. Whether a sweep found another session that may hold due deliveries, and may be dead.
     #[doc(hidden)]
-    pub shares_lanes: bool,
+    pub has_unverified_peers: bool,
     /// Not public API. Whether a sweep left out lanes that no other session owns.
     #[doc(hidden)]
     pub has_unseen_lanes: bool,

@@ -54,4 +54,5 @@ mod transactional;
 mod transactions;
 mod transports;
 mod unregistered_handlers;
+mod until_idle;
 mod wrapped_errors;

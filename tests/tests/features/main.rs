@@ -13,6 +13,7 @@ mod at_rest;
 mod batches;
 mod changes;
 mod checks;
+mod jobs;
 mod limits;
 mod poison;
 mod processes;
@@ -75,6 +76,10 @@ macro_rules! on {
 macro_rules! on_durable {
     ($store:ident: $($more:tt)*) => {
         on! { $store:
+            jobs::a_job_handles_all_its_events_and_their_follow_ups
+            jobs::a_job_finishes_the_work_of_its_killed_predecessor
+            jobs::a_job_does_not_wait_for_a_live_worker_that_is_stuck
+            jobs::overlapping_jobs_both_end_and_the_last_one_leaves_nothing
             processes::a_rolling_deployment_loses_no_event_when_a_worker_is_killed
             processes::global_concurrency_and_global_rate_hold_when_workers_are_killed_or_stopped
             processes::a_recurring_event_is_published_once_per_scheduled_time_although_processes_are_killed

@@ -16,7 +16,7 @@ use relaybus_tests::limited::owners;
 
 use crate::checks::{by_key, until};
 
-fn spawn(database: &TestDatabase, role: &str, number: u32) -> ChildProcess {
+pub(crate) fn spawn(database: &TestDatabase, role: &str, number: u32) -> ChildProcess {
     let mut command = Command::new(std::env::var("CARGO_BIN_EXE_deployment-member").unwrap());
     command
         .args([database.address(), database.name()])
@@ -35,7 +35,7 @@ async fn start_worker(database: &TestDatabase, version: &str) -> ChildProcess {
     worker
 }
 
-fn journal(database: &TestDatabase) -> PathBuf {
+pub(crate) fn journal(database: &TestDatabase) -> PathBuf {
     database.folder().join("journal")
 }
 

@@ -75,6 +75,9 @@ impl Inner {
                     .await?;
             }
             let others = rows(&state);
+            let is_alive = |owner| self.liveness_locks.is_alive(owner);
+            turn.has_unverified_peers =
+                !others.iter().all(|row| row.try_get(1).is_ok_and(is_alive));
             let Some(dead) = self.column(self.first_dead(others, request, session))? else {
                 break;
             };

@@ -131,6 +131,7 @@ impl DispatchLoop {
     /// is blocked by them, no handler is at its own limit, and at least half of the slots are free.
     fn waits_for_wake(&self, now: Duration, free: usize) -> bool {
         self.claims_by_itself()
+            && self.idle.callers.is_empty()
             && free * 2 >= self.assignment.options.concurrency
             && self.timer.expects_wake(now)
             && self.completions.iter().all(|pending| {

@@ -236,13 +236,13 @@ impl DispatchLoop {
             let claims: usize = self.assignment.options.claim_limit();
             if self.poison.wait_for(Suspect::of(first), now, claims) {
                 tracing::warn!(
-                                    target: "relaybus::dispatch::key_order",
-                                    handler = %Escaped(&first.lease.handler),
-                trace_id = crate::trace::logged_id(&first.event),
-                                    event = %Escaped(&first.lease.event_id),
-                                    attempts = first.attempts,
-                                    "possible poison message: worker crashes used up this delivery's attempts, so it gets one last attempt in isolation after the running handlers finish"
-                                );
+                    target: "relaybus::dispatch::key_order",
+                    handler = %Escaped(&first.lease.handler),
+                    trace_id = crate::trace::logged_id(&first.event),
+                    event = %Escaped(&first.lease.event_id),
+                    attempts = first.attempts,
+                    "possible poison message: worker crashes used up this delivery's attempts, so it gets one last attempt in isolation after the running handlers finish"
+                );
             }
         }
         self.give_back(run, Verdict::Release);

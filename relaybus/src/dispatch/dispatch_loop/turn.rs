@@ -217,7 +217,8 @@ impl DispatchLoop {
 
     /// Takes the rate limits from the store's response, and passes the response to the planner and the idle check.
     fn learn(&mut self, request: &TurnRequest<'_>, turn: &mut Turn) {
-        self.idle.note(Remaining::WithOthers, turn.shares_lanes);
+        self.idle
+            .note(Remaining::WithOthers, turn.has_unverified_peers);
         self.idle.note(Remaining::Unseen, turn.has_unseen_lanes);
         let mut limits = self.slots.board.rate_limits.lock();
         // A wrapper may hide the scheduling of its store, which then does not get this bus's limits.
