@@ -163,18 +163,12 @@ impl Lifecycle {
                 "has lost a dispatcher: restart the process"
             }
             State::Running(Running { dispatchers, .. }) if !dispatchers.is_empty() => {
-                return Ok(dispatchers
-                    .iter()
-                    .map(|one| one.assignment.clone())
-                    .collect());
+                let assignments = dispatchers.iter().map(|one| one.assignment.clone());
+                return Ok(assignments.collect());
             }
-            State::Running(_) => {
-                "has no dispatcher: enable the dispatcher and register a handler or route, or call `drain`"
-            }
+            State::Running(_) => "has no dispatcher: enable it and add a handler, or call `drain`",
             State::Idle | State::Starting => "has not started: await `start` first",
-            State::Stopping | State::Stopped(_) => {
-                "is stopping or has stopped: call `stop` after `until_idle` has returned"
-            }
+            State::Stopping | State::Stopped(_) => "has stopped: call `stop` after the wait",
         };
         Err(Error::lifecycle(format!(
             "`until_idle` cannot wait for a bus that {cause}"

@@ -135,26 +135,17 @@ impl Dispatcher {
         let (phase, phases) = watch::channel(Phase::Running);
         let (flights, in_flight) = watch::channel(0);
         let (now, assignment) = (Arc::default(), Arc::new(assignment));
-        let work = {
-            let (engine, shared, now) = (engine.clone(), shared.clone(), Arc::clone(&now));
-            let (phase, work) = (
-                phase.clone(),
-                dispatch(
-                    engine,
-                    states,
-                    shared,
-                    assignment.clone(),
-                    phases,
-                    flights,
-                    now,
-                ),
-            );
-            async move {
-                work.await;
-                drop(phase);
-            }
-        };
-        let task = task::spawn(work);
+        let work = dispatch(
+            engine.clone(),
+            states,
+            shared.clone(),
+            assignment.clone(),
+            phases,
+            flights,
+            Arc::clone(&now),
+        );
+        let sender = phase.clone();
+        let task = task::spawn(work.map(|()| drop(sender)));
         Self {
             phase,
             in_flight,

@@ -47,9 +47,7 @@ impl Lifecycle {
         }
         tokio::select! {
             biased;
-            () = self.stopped.notified() => Err(Error::lifecycle(
-                "the bus stopped before it was idle: call `stop` after `until_idle` has returned",
-            )),
+            () = self.stopped.notified() => self.running_dispatchers().map(drop),
             result = self.run_rounds() => result,
         }
     }
@@ -62,7 +60,7 @@ impl Lifecycle {
             self.dispatchers.manual_runs.all_ended().await;
             let published = self.publish_due().await;
             let has_work = match self.has_work(&dispatchers, &previous, &mut expiries).await {
-                Err(error) if error.is_retryable() => true,
+                Err(Error::Store { retryable, .. }) if retryable => true,
                 result => result?,
             };
             if has_work {
@@ -106,9 +104,9 @@ impl Lifecycle {
         let own = self.dispatchers.bus_sessions.beside(usize::MAX);
         let mut has_live_owners = HashMap::new();
         for session in &sessions {
-            let first = expiries.entry(session.owner.clone());
-            let first = *first.or_insert(session.expires_at.after(margin));
-            let is_alive = session.expires_at > first.max(now) || own.contains(&session.owner);
+            let (first, expiry) = (expiries.entry(session.owner.clone()), session.expires_at);
+            let is_alive = own.contains(&session.owner)
+                || expiry > now.max(*first.or_insert(expiry.after(margin)));
             for handler in &session.handlers {
                 *has_live_owners.entry(handler).or_insert(true) &= is_alive;
             }

@@ -218,8 +218,8 @@ SELECT {>no_summary},
 -- its first unclaimed delivery is due, or has a null if there is none. `own` lists the unkeyed deliveries after the
 -- cursors that the session holds or is completing.
 -- binds: owner now turn running done_at done_ids done_claims expiry always own busy_handlers busy_keys
--- binds: on_handlers on_keys limit handlers masks unkeyed_rows unkeyed_at unkeyed_id keyed_rows keyed_at keyed_id
--- binds: keyed_limit bytes row_at slots
+-- binds: on_handlers on_keys slots limit handlers masks unkeyed_rows unkeyed_at unkeyed_id keyed_rows keyed_at keyed_id
+-- binds: keyed_limit bytes row_at
 WITH done AS (
   -- done: deletes the completed deliveries whose fencing tokens are still valid.
   {>delete_done}
