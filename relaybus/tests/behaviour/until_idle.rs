@@ -440,6 +440,23 @@ async fn a_job_waits_to_take_over_the_claims_of_a_dead_worker() {
     assert_job_takes_over(|work| work).await;
 }
 
+/// The job's own session renews its lease while the job waits for a takeover, and is then lost with claimed deliveries.
+#[tokio::test(start_paused = true)]
+async fn the_session_of_a_dispatcher_that_panicked_is_not_a_live_worker() {
+    let service = Service::new();
+    let job = service.builder(1).handler(service.slow()).build().unwrap();
+    publish(&job, 50, 2).await;
+    crash_with_everything(&service.store, start_time(), "work").await;
+    job.start().await.unwrap();
+    let panic = async {
+        service.handled.until(10).await;
+        job.store().once("turn", Fault::Panic);
+    };
+    let (is_idle, ()) = tokio::join!(is_idle_within(&job, HOUR), panic);
+    assert!(is_idle);
+    assert_eq!(deliveries(&job).await.len(), 0);
+}
+
 /// Behaves like a `FakeClock` that the test never advances.
 struct FrozenClock;
 

@@ -32,6 +32,7 @@ pub(crate) enum Fault {
     Delay(Duration),
     /// The call reports that the session is lost.
     SessionLost,
+    Panic,
 }
 
 /// The record of one dispatch cycle (`EventStore::turn`).
@@ -203,6 +204,7 @@ impl Probe {
                 super::pass(time).await;
                 work.await
             }
+            Some(Fault::Panic) => panic!("the store has a bug"),
             Some(Fault::Hang) => std::future::pending().await,
             Some(Fault::Wait(gate)) => {
                 gate.acquire().await.unwrap().forget();
