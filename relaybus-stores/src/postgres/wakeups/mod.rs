@@ -27,17 +27,19 @@
 //! store does not listen behind one. Notifications sent through such a pooler still reach listeners that are connected
 //! directly.
 
+mod allowance;
 mod repeats;
 
 use std::hash::{BuildHasher as _, RandomState};
 use std::sync::{Arc, Mutex, MutexGuard, Weak};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use relaybus::store::{WakeUp, WatchGuard};
 use sqlx::postgres::{PgConnectOptions, PgConnection, PgListener, PgPoolOptions};
 use sqlx::{AssertSqlSafe, ConnectOptions, Executor, Row};
 use tokio::sync::Notify;
 
+use self::allowance::Allowance;
 use self::repeats::Repeats;
 use super::background::{AbortOnDrop, SERVER_TIMEOUT, sleep, spawn, timeout};
 use super::connection::login::CurrentOptions;
@@ -53,9 +55,6 @@ use crate::waking::{Listeners, WakeTargets};
 /// The minimum interval between two `NOTIFY`s from the background task that wakes other processes. The wake-ups in
 /// between are merged into one.
 const NOTIFY_INTERVAL: Duration = Duration::from_millis(10);
-/// How many transactions of the application may notify in quick succession. Random arrivals are often close together
-/// even at a low rate, and the repeats for each transaction that may not notify cause empty claims.
-const NOTIFY_BURST: u32 = 4;
 /// How long the listening connection may be silent before it is tested.
 const SILENCE_TIMEOUT: Duration = Duration::from_secs(30);
 /// The wait between two tries to reopen the connection that listens for notifications and holds the liveness lock.
@@ -89,8 +88,7 @@ struct Remote {
     has_pending: Arc<Notify>,
     pending: Arc<Mutex<Pending>>,
     sender: Mutex<Option<AbortOnDrop>>,
-    /// When the application's transactions have their whole [`NOTIFY_BURST`] again. Each that notifies adds an interval.
-    refilled_at: Mutex<Instant>,
+    allowance: Mutex<Allowance>,
 }
 
 /// The handlers and lanes that the next notification will wake.
@@ -131,7 +129,7 @@ impl Wakeups {
             has_pending: Arc::default(),
             pending: Arc::default(),
             sender: Mutex::default(),
-            refilled_at: Mutex::new(instant()),
+            allowance: Mutex::new(Allowance::new(instant())),
         });
         let (listen_task, starting) = (Mutex::default(), tokio::sync::Mutex::default());
         Self {
@@ -180,21 +178,16 @@ impl Wakeups {
     /// Whether a transaction of the application may try to include a `NOTIFY` now. PostgreSQL serializes the commits of
     /// notifying transactions, so this returns `true` only once per [`NOTIFY_INTERVAL`] on average.
     pub(super) fn take_notify_permit(&self) -> bool {
-        self.remote.as_ref().is_some_and(|remote| {
-            let (now, mut refilled_at) = (instant(), lock(&remote.refilled_at));
-            let next = now.max(*refilled_at) + NOTIFY_INTERVAL;
-            let may = next <= now + NOTIFY_BURST * NOTIFY_INTERVAL;
-            if may {
-                *refilled_at = next;
-            }
-            may
-        })
+        self.remote
+            .as_ref()
+            .is_some_and(|remote| lock(&remote.allowance).take(instant()))
     }
 
     /// Notifies repeatedly, for about a minute, for deliveries that were published in a transaction of the application.
     /// That transaction includes no `NOTIFY` of its own, and the store cannot see when it commits.
     pub(super) fn repeat(&self, targets: &WakeTargets) {
         if let Some(remote) = &self.remote {
+            lock(&remote.allowance).rejected(instant());
             remote.pending().uncommitted.add(targets);
             self.wake_sender(remote);
         }
