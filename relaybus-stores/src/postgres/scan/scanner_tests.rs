@@ -311,3 +311,27 @@ fn a_key_that_became_free_is_claimed_wherever_the_cursor_is() {
         "too many to remember: the scan finds them"
     );
 }
+
+#[test]
+fn consecutive_sweeps_do_not_reread_dead_rows_for_a_freed_key() {
+    let mut turns = Turns::begun(1);
+    let mark = LowWaterMark {
+        unkeyed: at(0),
+        keyed: at(0),
+        changed: at(60_000),
+    };
+    turns.0.set_mark(0, Some(mark));
+    turns.until_idle(10_000);
+    turns.0.key_freed(0, 5, 9);
+    // Each cycle lasts so long that another sweep is due.
+    let passes = [11_000, 12_000, 13_000].map(|now| {
+        let (plan, more) = turns.take(now, |_| HandlerResult::default());
+        assert_eq!(more, plan.pass == Pass::Normal, "the sweep still follows");
+        assert!(plan.handlers[0].keyed.unwrap().from > cursor(8_000));
+        for freed in turns.0.freed_keys(&plan, LIMIT, |_, _| true) {
+            turns.0.key_claimed(freed.handler, freed.key);
+        }
+        plan.pass
+    });
+    assert_eq!(passes, [Pass::Normal, Pass::Sweep, Pass::Sweep]);
+}
