@@ -78,7 +78,8 @@ impl Inner {
             let is_alive = |owner| self.liveness_locks.is_alive(owner);
             turn.has_unverified_peers =
                 !others.iter().all(|row| row.try_get(1).is_ok_and(is_alive));
-            let Some(dead) = self.column(self.first_dead(others, request, session))? else {
+            let dead = self.first_dead(others, turn.has_unverified_peers, request, session);
+            let Some(dead) = self.column(dead)? else {
                 break;
             };
             match self
@@ -166,10 +167,11 @@ impl Inner {
     }
 
     /// Returns the first session in `others` that must be taken over: it is already fenced (marked as ended), its lease
-    /// has expired, or its process is dead.
+    /// has expired, or its process is dead. `has_unverified` is false if all of them hold their liveness locks.
     fn first_dead(
         &self,
         others: &[SqliteRow],
+        has_unverified: bool,
         request: &TurnRequest<'_>,
         session: &mut SqliteSession,
     ) -> Result<Option<DeadSession>, sqlx::Error> {
@@ -192,7 +194,7 @@ impl Inner {
             // running dispatcher.
             if is_fenced
                 || !request.living.contains(&owner)
-                    && (has_expired || self.liveness_locks.is_dead(&owner))
+                    && (has_expired || has_unverified && self.liveness_locks.is_dead(&owner))
             {
                 return Ok(Some(DeadSession {
                     id,
