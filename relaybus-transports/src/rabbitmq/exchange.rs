@@ -1,12 +1,14 @@
-//! Declares or finds an exchange. One that exists is used however its owner declared it.
+//! Declares, finds and binds to an exchange. One that exists is used however its owner declared it.
 //!
 //! The client and the broker log every rejected request as an error, including the check for a missing exchange. So
 //! an exchange is declared the first time, and checked for once it is known to exist.
 
-use std::sync::Arc;
+use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::sync::{Arc, Mutex};
 
-use lapin::options::ExchangeDeclareOptions;
+use futures_util::future::join;
+use lapin::options::{ExchangeDeclareOptions, QueueBindOptions};
 use lapin::types::{FieldTable, ShortString};
 use lapin::{Channel, ExchangeKind};
 use relaybus::Result;
@@ -15,6 +17,7 @@ use super::connection::{Link, close_channel};
 use super::error::{
     ACCESS_REFUSED, NOT_FOUND, PRECONDITION_FAILED, cannot, reply_code, unavailable,
 };
+use crate::shared::background::lock;
 
 #[derive(Clone)]
 pub(super) struct Exchange {
@@ -23,6 +26,8 @@ pub(super) struct Exchange {
     kind: Option<ExchangeKind>,
     /// Whether the exchange has ever been declared or found. Clones share the flag.
     has_existed: Arc<AtomicBool>,
+    /// The patterns whose last bind overlapped a deletion of the exchange. Clones share the set.
+    raced_patterns: Arc<Mutex<BTreeSet<ShortString>>>,
 }
 
 impl Exchange {
@@ -31,6 +36,7 @@ impl Exchange {
             name,
             kind,
             has_existed: Arc::default(),
+            raced_patterns: Arc::default(),
         }
     }
 
@@ -72,14 +78,53 @@ impl Exchange {
         Ok(channel)
     }
 
-    /// Declares the exchange on a new channel. Without a `kind`, it only checks that the exchange exists.
+    /// Binds the transport's queue to this exchange.
+    ///
+    /// If a bind overlaps the exchange's deletion, RabbitMQ 4.2 keeps a binding that never routes, and ignores every
+    /// later bind that is equal to it. So the next bind carries a unique argument. Unbinding instead could lose
+    /// messages, or delete an auto-delete exchange.
+    pub(super) async fn bind(
+        &self,
+        channel: &Channel,
+        queue: &ShortString,
+        pattern: &ShortString,
+    ) -> lapin::Result<()> {
+        let mut arguments = FieldTable::default();
+        if lock(&self.raced_patterns).contains(pattern) {
+            arguments.insert("x-relaybus-rebound".into(), fastrand::i32(0..).into());
+        }
+        let binding = channel.queue_bind(
+            queue.clone(),
+            self.name.clone(),
+            pattern.clone(),
+            QueueBindOptions::default(),
+            arguments,
+        );
+        // Send the check with the bind, because the owner could recreate the exchange within a round trip.
+        let (bound, found) = join(binding, self.declare(channel, None)).await;
+        bound?;
+        if found.as_ref().err().and_then(reply_code) == Some(NOT_FOUND) {
+            lock(&self.raced_patterns).insert(pattern.clone());
+        } else {
+            lock(&self.raced_patterns).remove(pattern);
+        }
+        found
+    }
+
+    /// Calls `declare` on a new channel.
     async fn request(&self, link: &Link, kind: Option<ExchangeKind>) -> lapin::Result<Channel> {
+        let channel = link.channel().await?;
+        self.declare(&channel, kind).await?;
+        Ok(channel)
+    }
+
+    /// Declares the exchange. Without a `kind`, it only checks that the exchange exists.
+    async fn declare(&self, channel: &Channel, kind: Option<ExchangeKind>) -> lapin::Result<()> {
         let options = ExchangeDeclareOptions {
             passive: kind.is_none(),
             durable: true,
             ..Default::default()
         };
-        let channel = link.channel().await?;
         channel
             .exchange_declare(
                 self.name.clone(),
@@ -87,8 +132,7 @@ impl Exchange {
                 options,
                 FieldTable::default(),
             )
-            .await?;
-        Ok(channel)
+            .await
     }
 }
 

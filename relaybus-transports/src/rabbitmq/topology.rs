@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering::Relaxed};
 
-use lapin::options::{QueueBindOptions, QueueDeclareOptions};
+use lapin::options::QueueDeclareOptions;
 use lapin::types::{AMQPValue, FieldTable, ShortString};
 use lapin::{Channel, ExchangeKind, Queue};
 use relaybus::__private::Escaped;
@@ -169,7 +169,7 @@ impl Topology {
         patterns: &[ShortString],
     ) -> lapin::Result<()> {
         for pattern in patterns {
-            bind(channel, &self.queue, &self.exchange.name, pattern).await?;
+            self.exchange.bind(channel, &self.queue, pattern).await?;
         }
         Ok(())
     }
@@ -210,13 +210,9 @@ impl Topology {
             }
             declared => drop(declared?),
         }
-        bind(
-            channel,
-            &self.dead_queue,
-            &self.dead_exchange.name,
-            &self.queue,
-        )
-        .await?;
+        self.dead_exchange
+            .bind(channel, &self.dead_queue, &self.queue)
+            .await?;
         Ok(find_queue(channel, &self.dead_queue).await?.message_count())
     }
 }
@@ -290,18 +286,5 @@ pub(super) async fn find_queue(channel: &Channel, queue: &ShortString) -> lapin:
     };
     channel
         .queue_declare(queue.clone(), options, FieldTable::default())
-        .await
-}
-
-async fn bind(
-    channel: &Channel,
-    queue: &ShortString,
-    exchange: &ShortString,
-    pattern: &ShortString,
-) -> lapin::Result<()> {
-    let (queue, exchange, pattern) = (queue.clone(), exchange.clone(), pattern.clone());
-    let (options, arguments) = (QueueBindOptions::default(), FieldTable::default());
-    channel
-        .queue_bind(queue, exchange, pattern, options, arguments)
         .await
 }

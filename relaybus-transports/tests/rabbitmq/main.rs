@@ -14,6 +14,7 @@ mod foreign_topology;
 mod large_groups;
 mod logs;
 mod ordered_batches;
+mod rebinding;
 mod receiving;
 mod restricted;
 mod rig;

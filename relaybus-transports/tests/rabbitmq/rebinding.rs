@@ -1,0 +1,73 @@
+//! Periodic binds that overlap the deletion of their exchange.
+
+use std::time::Duration;
+
+use lapin::ExchangeKind;
+use relaybus::transport::Transport;
+
+use crate::rig::*;
+
+/// At this interval, a bind is in progress during many of the deletions.
+const CONSTANTLY: Duration = Duration::from_millis(1);
+const DELETIONS: usize = 40;
+
+#[tokio::test]
+async fn a_queue_receives_messages_after_each_recreation_of_an_existing_exchange() {
+    for kind in [ExchangeKind::Fanout, ExchangeKind::Topic] {
+        let rig = Rig::new();
+        let (owner, name) = (rig.plain().await, || rig.exchange.as_str().into());
+        let declare =
+            || owner.exchange_declare(name(), kind.clone(), Default::default(), table([]));
+        declare().await.unwrap();
+        let options = rig.options().existing_exchange(&rig.exchange);
+        let (transport, heard) = listening(options.redeclare_interval(CONSTANTLY)).await;
+        for event in events(DELETIONS) {
+            owner
+                .exchange_delete(name(), Default::default())
+                .await
+                .unwrap();
+            until("unready", async || !transport.is_ready()).await;
+            declare().await.unwrap();
+            deliver(&transport, &[event]).await;
+            until("ready", async || transport.is_ready()).await;
+        }
+        heard.until(DELETIONS).await;
+    }
+}
+
+#[tokio::test]
+async fn a_queue_receives_messages_after_each_deletion_of_its_own_exchange() {
+    let rig = Rig::new();
+    let (owner, name) = (rig.plain().await, || rig.exchange.as_str().into());
+    let (_receiver, heard) = listening(rig.options().redeclare_interval(CONSTANTLY)).await;
+    let sender = connected(rig.options().existing_exchange(&rig.exchange)).await;
+    for event in events(DELETIONS) {
+        owner
+            .exchange_delete(name(), Default::default())
+            .await
+            .unwrap();
+        deliver(&sender, &[event]).await;
+    }
+    heard.until(DELETIONS).await;
+}
+
+#[tokio::test]
+async fn a_consumer_that_starts_before_the_owner_leaves_one_plain_binding() {
+    let rig = Rig::new();
+    let options = rig
+        .options()
+        .existing_exchange(&rig.exchange)
+        .redeclare_interval(SOON);
+    let (receiver, _heard) = listening(options.fail_on_connect_error(false)).await;
+    let owner = connected(rig.options()).await;
+    deliver(&owner, &events(1)).await;
+    receiver.close().await.unwrap();
+
+    let (queue, exchange) = (rig.queue("").into(), rig.exchange.as_str().into());
+    let operator = rig.plain().await;
+    operator
+        .queue_unbind(queue, exchange, "orders.*".into(), table([]))
+        .await
+        .unwrap();
+    fails_with(&owner, "RELAYBUS_RABBITMQ_UNROUTABLE_MESSAGE").await;
+}
