@@ -31,6 +31,9 @@ use super::settle::Settler;
 use crate::shared::background::{lock, pause};
 use crate::shared::gather::gather;
 
+/// lapin keeps a record of every bind in memory until its channel is dropped.
+const REBINDS_PER_CHANNEL: usize = 600;
+
 pub(super) struct Consuming {
     settler: Settler,
     admission: Option<Admission>,
@@ -246,11 +249,13 @@ impl Consuming {
     /// Periodically binds the queue to the `existing_exchange` again, because messages are lost while a binding is
     /// missing.
     async fn rebind(&self, link: &Link) -> Infallible {
-        let mut channel = None;
         let rebinding = async {
             while let Some(interval) = self.settler.options.rebind_every() {
-                pause(interval).await;
-                channel = self.bind(link, channel.take()).await.ok();
+                let mut channel = None;
+                for _ in 0..REBINDS_PER_CHANNEL {
+                    pause(interval).await;
+                    channel = self.bind(link, channel).await.ok();
+                }
             }
         };
         self.settler.stopping.run_until_cancelled(rebinding).await;
