@@ -1,10 +1,11 @@
-//! Periodic binds that overlap the deletion of their exchange.
+//! Periodic binds to an exchange that is being deleted or is missing.
 
 use std::time::Duration;
 
 use lapin::ExchangeKind;
 use relaybus::transport::Transport;
 
+use crate::logs::Logs;
 use crate::rig::*;
 
 /// At this interval, a bind is in progress during many of the deletions.
@@ -70,4 +71,30 @@ async fn a_consumer_that_starts_before_the_owner_leaves_one_plain_binding() {
         .await
         .unwrap();
     fails_with(&owner, "RELAYBUS_RABBITMQ_UNROUTABLE_MESSAGE").await;
+}
+
+/// Each failed send or bind closes a channel, so a long absence uses every channel id of both connections.
+#[tokio::test]
+async fn the_transport_recovers_after_more_failures_than_it_has_channel_ids() {
+    let (rig, logs) = (Rig::new(), Logs::capture());
+    drop(connected(rig.options()).await);
+    let options = rig
+        .options_at(&format!("{}?channel_max=8", rig.url))
+        .existing_exchange(&rig.exchange);
+    let (transport, heard) = listening(options.redeclare_interval(SOON)).await;
+    let (owner, name) = (rig.plain().await, rig.exchange.as_str().into());
+    owner
+        .exchange_delete(name, Default::default())
+        .await
+        .unwrap();
+    until("16 binds have failed", async || {
+        logs.errors_about(&rig).len() >= 16
+    })
+    .await;
+    for _ in 0..16 {
+        fails_with(&transport, UNAVAILABLE).await;
+    }
+    let _declares_the_exchange = connected(rig.options()).await;
+    deliver(&transport, &events(1)).await;
+    heard.until(1).await;
 }
