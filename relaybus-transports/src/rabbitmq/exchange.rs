@@ -83,6 +83,10 @@ impl Exchange {
     /// If a bind overlaps the exchange's deletion, RabbitMQ 4.2 keeps a binding that never routes, and ignores every
     /// later bind that is equal to it. So the next bind carries a unique argument. Unbinding instead could lose
     /// messages, or delete an auto-delete exchange.
+    #[expect(
+        clippy::disallowed_methods,
+        reason = "the argument must differ between processes"
+    )]
     pub(super) async fn bind(
         &self,
         channel: &Channel,
