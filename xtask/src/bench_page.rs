@@ -173,7 +173,6 @@ fn fill(line: &str, saved: &Value) -> Result<String, String> {
 /// - `value`: the value, followed by its range if the rounds were saved.
 /// - `plain`: the value without its range.
 /// - `ratio`: like `value`, with two significant digits.
-/// - `factor`: like `ratio`, without the range.
 /// - `fixed`: the value with two decimals.
 /// - `span`: the lowest and the highest value among all matching results.
 fn figure(placeholder: &str, saved: &Value) -> Result<String, String> {
@@ -200,7 +199,6 @@ fn figure(placeholder: &str, saved: &Value) -> Result<String, String> {
         "value" => Ok(with_range(value, &samples, number)),
         "plain" => Ok(number(value)),
         "ratio" => Ok(with_range(value, &samples, two_digits)),
-        "factor" => Ok(two_digits(value)),
         "fixed" => Ok(format!("{value:.2}")),
         "span" => Ok(range(&values, number)),
         other => Err(format!("`{other}` is not a placeholder format")),
@@ -279,34 +277,42 @@ mod tests {
     use crate::workspace;
 
     /// The phrases in the root README that quote a benchmark result, each with its benchmark group.
-    const HEADLINES: [(&str, &str); 7] = [
+    const HEADLINES: [(&str, &str); 9] = [
         (
             "postgres-headline-variants",
             "{{plain webhooks, combined: relaybus, WAL bytes}} bytes of WAL per event, and riverqueue {{plain webhooks, combined: riverqueue, WAL bytes}}",
         ),
         (
             "postgres-headline-ordinary",
-            "{{factor 20-per-second, ordinary: relaybus / riverqueue-defaults, database CPU time}} times",
+            "{{ratio 20-per-second, ordinary: relaybus / riverqueue-defaults, database CPU time}} times",
         ),
         (
             "postgres-headline-ordinary",
-            "{{plain 20-per-second, ordinary: relaybus, p50}} ms at p50",
+            "{{plain 20-per-second, ordinary: relaybus, p50}} ms at p50, against {{plain 20-per-second, ordinary: riverqueue-defaults, p50}} ms",
+        ),
+        (
+            "postgres-headline-ordinary",
+            "{{ratio pgbouncer, ordinary: relaybus-listen-url / riverqueue-defaults, database CPU time}} times",
+        ),
+        (
+            "postgres-headline-ordinary",
+            "{{ratio pgbouncer, ordinary: relaybus / riverqueue-defaults, database CPU time}} without",
         ),
         (
             "postgres-headline-combined",
-            "{{plain unique-keys, combined: relaybus}} | {{factor unique-keys, combined: relaybus / riverqueue}} times",
+            "{{plain unique-keys, combined: relaybus}} | {{ratio unique-keys, combined: relaybus / riverqueue}} times",
         ),
         (
             "postgres-headline-drain",
-            "{{plain unique-keys-unanalyzed, handle: relaybus}} | {{factor unique-keys-unanalyzed, handle: relaybus / riverqueue}} times",
+            "{{plain backlog-20000, handle: relaybus}} | {{ratio backlog-20000, handle: relaybus / riverqueue}} times",
         ),
         (
-            "postgres-headline-drain",
-            "{{plain unique-keys-unanalyzed, handle: relaybus-batch}} | {{factor unique-keys-unanalyzed, handle: relaybus-batch / obix}} times",
+            "postgres-headline-batches",
+            "{{plain unique-keys-unanalyzed, handle: relaybus-batch}} | {{ratio unique-keys-unanalyzed, handle: relaybus-batch / obix}} times",
         ),
         (
             "sqlite-headline-combined",
-            "{{plain unique-keys, combined: relaybus}} | {{factor unique-keys, combined: relaybus / hand-written-single}} times",
+            "{{plain unique-keys, combined: relaybus}} | {{ratio unique-keys, combined: relaybus / hand-written-single}} times",
         ),
     ];
 
@@ -348,7 +354,6 @@ mod tests {
         for (line, expected) in [
             ("{{value one, time}}", "20.0 (10.0–25.0)"),
             ("{{ratio one, time}}", "20 (10–25)"),
-            ("{{factor one, time}}", "20"),
             ("a {{plain one*}} b {{ratio two*}} c", "a 20.0 b 0.50 c"),
             ("{{span *, time}}", "0.50–20.0"),
             ("{{value? three}}", "not measured"),
