@@ -6,6 +6,7 @@ use std::sync::atomic::{AtomicUsize, Ordering::SeqCst};
 use relaybus::{AnyTransaction, Event, RelayBus, State, consumer, handlers};
 use relaybus_servers::wait;
 use relaybus_tests::database::{StoreOptions, TestDatabase};
+use relaybus_tests::deployment::start;
 use serde::{Deserialize, Serialize};
 
 use crate::checks::until;
@@ -36,7 +37,7 @@ pub(crate) async fn a_stopped_bus_drops_its_state(database: &TestDatabase) {
         .handlers(handlers![plain, transactional])
         .build()
         .unwrap();
-    bus.start().await.unwrap();
+    start(&bus).await.unwrap();
     bus.publish_detached(Weighed {}).await.unwrap();
     until("the event is handled", async || calls.load(SeqCst) >= 2).await;
     bus.stop().await.unwrap();
