@@ -15,7 +15,7 @@ use super::cost::Cost;
 use super::server::Server;
 use super::watching::Watching;
 
-/// What an event says, as long as on the other sides of a comparison.
+/// The text that brings an event's payload to about 160 bytes.
 const NOTE: &str = "a hundred and sixty bytes of payload, as the other sides of the comparison have it, give or take a few that name the fields of this text";
 /// The events that one call publishes.
 const BATCH: usize = 1_000;
