@@ -96,9 +96,11 @@ impl Outbox {
             .map(Keyring::parse)
             .transpose()?;
         let sender: Option<Sender> = work.map(Sender::new).transpose()?;
+        let version =
+            std::env::var("APP_VERSION").unwrap_or_else(|_| env!("CARGO_PKG_VERSION").into());
         let builder = RelayBus::builder(store)
             .source("mail-outbox")
-            .version(env!("CARGO_PKG_VERSION"))
+            .version(version)
             .durable_subscriptions(true)
             .clock(clock)
             .setup_store(false)
