@@ -334,7 +334,7 @@ const PARTS: &[Part] = &[
     },
     Part {
         name: "older-release",
-        checks: "Running beside each release from 0.2.0 to 0.8.0",
+        checks: "Running beside each release from 0.2.0 to 0.9.0",
         paths: &[
             Group(STORES),
             Group(STORE_API),
@@ -370,8 +370,8 @@ const PARTS: &[Part] = &[
 ];
 
 /// The older relaybus versions to test compatibility with. `cargo xtask test` covers only the latest release.
-const OLDER_RELEASES: [&str; 7] = [
-    "0.2.0", "0.3.0", "0.4.0", "0.5.0", "0.6.0", "0.7.0", "0.8.0",
+const OLDER_RELEASES: [&str; 8] = [
+    "0.2.0", "0.3.0", "0.4.0", "0.5.0", "0.6.0", "0.7.0", "0.8.0", "0.9.0",
 ];
 
 /// The server versions that the manual lists as tested. They are downloaded from conda-forge.
