@@ -4,15 +4,19 @@
 use relaybus_otel::names::{ATTRIBUTES, METRICS};
 use relaybus_servers::{prometheus::promtool, run};
 
+const TELEMETRY: &str = include_str!("../../../docs/telemetry.md");
+const OPERATIONS: &str = include_str!("../../../docs/operations.md");
+
 /// The rows of the page's table whose first column has this heading.
-fn table(heading: &str) -> Vec<&'static str> {
-    let page = include_str!("../../../docs/telemetry.md").lines();
-    let table = page.skip_while(|line| !line.starts_with(&format!("| {heading} |")));
+fn table(page: &'static str, heading: &str) -> Vec<&'static str> {
+    let table = page
+        .lines()
+        .skip_while(|line| !line.starts_with(&format!("| {heading} |")));
     table.skip(2).take_while(|line| !line.is_empty()).collect()
 }
 
 fn first_column(heading: &str) -> Vec<&'static str> {
-    let rows = table(heading).into_iter();
+    let rows = table(TELEMETRY, heading).into_iter();
     rows.map(|row| row.split('`').nth(1).unwrap()).collect()
 }
 
@@ -27,7 +31,7 @@ fn the_docs_list_exactly_the_declared_metrics_and_attributes() {
         };
         format!("| `{name}` | {kind} | `{unit}` | {what} | {attributes} |")
     });
-    assert_eq!(table("Metric"), rows.collect::<Vec<_>>());
+    assert_eq!(table(TELEMETRY, "Metric"), rows.collect::<Vec<_>>());
     assert_eq!(first_column("Attribute"), ATTRIBUTES);
 }
 
@@ -52,7 +56,7 @@ fn every_documented_alert_has_a_rule_that_passes_its_promtool_tests() {
     }
 }
 
-/// The variants of the core's private `Cause`, each with its row in the manual.
+/// The variants of the core's private `Cause`, each with the start of its row in the manual.
 const CAUSES: &[(&str, &str)] = &[
     ("StoreLocked", "A lock blocks the store"),
     ("TableLocked", "Handlers wait for a lock"),
@@ -66,17 +70,17 @@ const CAUSES: &[(&str, &str)] = &[
     ("WorkersDown", "No worker is running"),
     ("Renamed", "A handler was renamed"),
     ("Removed", "A handler was removed"),
-    ("Missed", "A handler has missed events"),
-    ("Failing", "Most attempts fail"),
-    ("Hung", "An attempt hangs"),
-    ("TimerOverdue", "A timer is overdue"),
+    ("Missed", "A handler has [missed events]"),
+    ("Failing", "Most of a handler's recent attempts"),
+    ("Hung", "An attempt has been running"),
+    ("TimerOverdue", "A [timer][timers] has been due"),
     ("Dead", "A handler has dead letters"),
     ("KeyBlocked", "A key is blocked"),
-    ("Behind", "A handler falls behind"),
+    ("Behind", "A delivery has been due"),
     ("Interrupted", "An admin action is unfinished"),
     ("Backfilling", "A backfill is running"),
     ("Paused", "A handler or key is paused"),
-    ("Retrying", "Many retries are far off"),
+    ("Retrying", "Many deliveries are retrying"),
 ];
 
 #[test]
@@ -88,11 +92,11 @@ fn the_docs_name_an_alert_or_none_for_every_cause_that_status_reports() {
         .filter(|line| !line.contains("//"))
         .filter_map(|line| line.trim().strip_suffix(','))
         .collect();
-    let (rows, alerts) = (table("Cause"), first_column("Alert"));
+    let (rows, alerts) = (table(OPERATIONS, "Cause"), first_column("Alert"));
     assert_eq!(variants.len(), rows.len(), "{variants:?}");
     for variant in variants {
         let cause = CAUSES.iter().find(|cause| cause.0 == variant);
-        let start = cause.map(|cause| format!("| {} |", cause.1));
+        let start = cause.map(|cause| format!("| {}", cause.1));
         let row = start.and_then(|start| rows.iter().find(|row| row.starts_with(&start)));
         let row = row.unwrap_or_else(|| panic!("`{variant}` has no row"));
         assert!(
