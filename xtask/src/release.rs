@@ -172,14 +172,6 @@ const PARTS: &[Part] = &[
         run: on_previous_clients,
     },
     Part {
-        name: "mongodb-contract",
-        checks: "MongoDB's store contract on version 7.0, as in the full suite",
-        paths: MONGODB_CONTRACT,
-        run: |tally| {
-            Servers::start(&["mongodb"])?.run(vec![Suite::only("mongodb", "contract::")], tally)
-        },
-    },
-    Part {
         name: "mongodb-newest",
         checks: "MongoDB's store contract on version 8.3",
         paths: MONGODB_CONTRACT,
@@ -261,7 +253,7 @@ const PARTS: &[Part] = &[
     },
     Part {
         name: "brokers",
-        checks: "The transports' slow tests, such as authentication, frozen brokers and three-node clusters",
+        checks: "The transports' slow tests, such as damaged logs, frozen brokers and three-node clusters",
         paths: &[
             Group(TRANSPORTS),
             Group(EXCHANGE_TESTS),
@@ -727,7 +719,7 @@ mod tests {
     fn changing_the_store_api_selects_the_mongodb_and_postgres_client_checks() {
         for file in ["relaybus/src/store/mod.rs", "relaybus/src/attempt/mod.rs"] {
             let parts = selected_by(file);
-            assert!(parts.contains(&"mongodb-contract") && parts.contains(&"clients"));
+            assert!(parts.contains(&"mongodb-swapped") && parts.contains(&"clients"));
             assert!(!parts.contains(&"fuzz"));
         }
     }
