@@ -65,6 +65,7 @@ pub(crate) struct Watch {
 
 impl Watch {
     /// Counts the CPU time of this process.
+    #[cfg(feature = "postgres")]
     pub(crate) fn start() -> Self {
         Self::with(process_cpu)
     }
@@ -123,6 +124,7 @@ fn read_calls() -> f64 {
 }
 
 /// Processor time of the living threads so far, in microseconds.
+#[cfg(feature = "postgres")]
 fn process_cpu() -> f64 {
     ProcessCpu::new(std::process::id()).read()
 }

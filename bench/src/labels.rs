@@ -13,13 +13,7 @@ const REPLACEMENTS: &[(&str, &str)] = &[
     (" a delivery", " per delivery"),
     (": half", ": p50"),
     ("99 %", "p99"),
-    ("unkeyed at 10", "unkeyed at concurrency 10"),
-    ("at its best", "at concurrency 400"),
-    ("figures, metrics", "figures, OpenTelemetry"),
-    ("with figures", "with built-in metrics"),
     ("one by one", "one event per request"),
-    (", first", ", first request"),
-    (", next", ", second request"),
 ];
 
 /// The label for the result called `name`.

@@ -10,7 +10,6 @@ mod effort;
 mod figures;
 mod headline;
 mod labels;
-mod memory;
 #[cfg(feature = "mongodb")]
 mod mongodb;
 #[cfg(feature = "postgres")]
@@ -89,7 +88,6 @@ fn main() -> Result<(), BoxError> {
 
 fn all_groups() -> impl Iterator<Item = &'static str> {
     let groups: &[&[&str]] = &[
-        &["memory-200", "memory-10", "memory-keyed"],
         &["sqlite-scheduling", "sqlite-processes", "sqlite-headline"],
         #[cfg(feature = "mongodb")]
         &["mongodb-headline", "mongodb-scheduling"],
@@ -110,18 +108,7 @@ fn run_in_own_process(group: &str) -> Result<(), BoxError> {
 
 /// Runs the wanted groups among those that need no server.
 fn run_embedded(smoke: bool, is_wanted: &dyn Fn(&str) -> bool) -> Result<(), BoxError> {
-    let scale = |count: usize| if smoke { count / 100 } else { count };
-    let rounds: usize = if smoke { 1 } else { 5 };
-    let groups: [(&str, &dyn Fn() -> Outcome); 5] = [
-        ("memory-200", &|| {
-            memory::deliveries(scale(1_000_000), None, 200, rounds)
-        }),
-        ("memory-10", &|| {
-            memory::deliveries(scale(300_000), None, 10, rounds)
-        }),
-        ("memory-keyed", &|| {
-            memory::deliveries(scale(300_000), Some(1000), 200, rounds)
-        }),
+    let groups: [(&str, &dyn Fn() -> Outcome); 2] = [
         ("sqlite-scheduling", &|| sqlite::scheduling(smoke)),
         ("sqlite-processes", &|| {
             let time = Duration::from_millis(if smoke { 200 } else { 5_000 });
@@ -131,12 +118,7 @@ fn run_embedded(smoke: bool, is_wanted: &dyn Fn(&str) -> bool) -> Result<(), Box
         }),
     ];
     for (group, measure) in groups.into_iter().filter(|(group, _)| is_wanted(group)) {
-        let software: String = if group.starts_with("sqlite") {
-            sqlite::version()?
-        } else {
-            "in-memory store".to_owned()
-        };
-        run_group(group, software, smoke, measure)?;
+        run_group(group, sqlite::version()?, smoke, measure)?;
     }
     Ok(())
 }

@@ -321,7 +321,7 @@ async fn drain_rate(database: &impl Database) -> Result<f64, BoxError> {
 }
 
 /// Returns 0 where the system has no `/proc`.
-pub(crate) fn resident_mebibytes() -> f64 {
+fn resident_mebibytes() -> f64 {
     let status: String = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
     let line = status.lines().find_map(|line| line.strip_prefix("VmRSS:"));
     let kibibytes = line.and_then(|line| line.split_whitespace().next()?.parse::<f64>().ok());

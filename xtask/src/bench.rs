@@ -49,7 +49,7 @@ pub(crate) fn run(arguments: &[&str]) -> Outcome {
     };
     let mut wanted = SERVERS.to_vec();
     // These groups use PostgreSQL too.
-    let needs_postgres = wants("kafka") || wants("rabbitmq") || wants("timers");
+    let needs_postgres = wants("kafka") || wants("rabbitmq");
     wanted.retain(|server| wants(server.name) || needs_postgres && server.name == "postgres");
     let mut command = workspace::cargo();
     command.args(["run", "--release", "--package", "relaybus-bench"]);

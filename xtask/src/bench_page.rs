@@ -6,10 +6,9 @@
 //! - A line `@group NAME` starts the text for one benchmark group, and a line `@end` ends it. Every
 //!   group must have a result file.
 //! - `{{FORMAT NAME}}` inserts the current group's result called `NAME`; [`figure`] lists the
-//!   formats. One `*` in `NAME` matches any text. A missing result is an error, unless the format
-//!   ends with `?`.
+//!   formats. A missing result is an error, unless the format ends with `?`.
 //! - `{{notes}}` inserts the current group's notes.
-//! - The line `@runs` says when and where most groups ran, and lists the differences.
+//! - The line `@runs` inserts the server versions, and a table of each group's date, commit and machine.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::error::Error;
@@ -61,7 +60,7 @@ fn page() -> Result<String, Box<dyn Error>> {
 /// Reads a group's result file.
 fn load(group: &str) -> Result<Value, Box<dyn Error>> {
     let file: String = match group {
-        "kafka" | "rabbitmq" | "timers" => format!("bench/results/postgres-{group}.json"),
+        "kafka" | "rabbitmq" => format!("bench/results/postgres-{group}.json"),
         _ => format!("bench/results/{group}.json"),
     };
     let json: String = fs::read_to_string(workspace::root().join(&file)).map_err(|error| {
@@ -95,56 +94,44 @@ fn render(template: &str, groups: &[Group]) -> Result<String, String> {
     Ok(lines.join("\n") + "\n")
 }
 
-/// Describes when and where most benchmark groups ran, followed by the exceptions.
+/// Lists the server versions, and when and where each benchmark group was measured.
 fn runs(groups: &[Group]) -> String {
-    let all = Vec::from_iter(groups.iter().map(|group| circumstances(&group.saved)));
-    let usual = all
-        .iter()
-        .max_by_key(|one| all.iter().filter(|other| other == one).count());
-    let usual = usual.cloned().unwrap_or_default();
     let mut servers = BTreeSet::new();
-    let mut differences = BTreeMap::<String, Vec<&str>>::new();
-    for (group, own) in groups.iter().zip(all) {
-        let machine = &group.saved["machine"];
-        if !group.name.starts_with("memory") {
-            // Leaves out build details, as in `PostgreSQL 15.18 (Debian 15.18-0+deb12u1)`.
-            servers.extend(text(&machine["server"]).split(" (").next());
-        }
-        let mut unusual = Vec::from_iter(own.into_iter().filter(|part| !usual.contains(part)));
-        if machine["busy"].as_bool() == Some(true) {
-            unusual.push("while the machine was busy".to_owned());
-        }
-        if !unusual.is_empty() {
-            differences
-                .entry(unusual.join(" "))
-                .or_default()
-                .push(&group.name);
-        }
+    let mut rows = BTreeMap::<String, Vec<&str>>::new();
+    for group in groups {
+        // Leaves out build details, as in `PostgreSQL 15.18 (Debian 15.18-0+deb12u1)`.
+        servers.extend(text(&group.saved["machine"]["server"]).split(" (").next());
+        let row = rows.entry(circumstances(&group.saved)).or_default();
+        row.push(&group.name);
     }
     let servers = Vec::from_iter(servers).join(", ");
-    let mut sentences = vec![format!(
-        "The groups ran {}, with {servers}.",
-        usual.join(" ")
-    )];
-    for (difference, names) in differences {
-        sentences.push(format!("`{}` ran {difference}.", names.join("`, `")));
+    let mut lines = vec![
+        format!("The results are for {servers}.\n"),
+        "| Groups | Date | Commit | Machine |\n| --- | --- | --- | --- |".to_owned(),
+    ];
+    for (cells, names) in rows {
+        lines.push(format!("| `{}` | {cells} |", names.join("`, `")));
     }
-    sentences.join("\n")
+    lines.join("\n")
 }
 
-/// The date, the commit and the machine of a run, as parts of a sentence.
-fn circumstances(saved: &Value) -> [String; 3] {
+/// The date, the commit and the machine of a run, as cells of a table.
+fn circumstances(saved: &Value) -> String {
     let machine = &saved["machine"];
-    [
-        format!("on {}", text(&saved["date"])),
-        format!("at commit `{}`", text(&saved["commit"])),
-        format!(
-            "on {} {} cores ({})",
-            machine["cores"],
-            text(&machine["processor"]),
-            text(&machine["system"]).replace(" version", "")
-        ),
-    ]
+    let is_busy: bool = machine["busy"].as_bool() == Some(true);
+    format!(
+        "{} | `{}` | {} {} cores ({}){}",
+        text(&saved["date"]),
+        text(&saved["commit"]),
+        machine["cores"],
+        text(&machine["processor"]),
+        text(&machine["system"]).replace(" version", ""),
+        if is_busy {
+            ", busy with other work"
+        } else {
+            ""
+        }
+    )
 }
 
 /// Replaces the placeholders in one line.
@@ -174,24 +161,19 @@ fn fill(line: &str, saved: &Value) -> Result<String, String> {
 /// - `plain`: the value without its range.
 /// - `ratio`: like `value`, with two significant digits.
 /// - `fixed`: the value with two decimals.
-/// - `span`: the lowest and the highest value among all matching results.
 fn figure(placeholder: &str, saved: &Value) -> Result<String, String> {
-    let (style, pattern): (&str, &str) = placeholder.split_once(' ').unwrap_or((placeholder, ""));
-    let found: Vec<&Value> = list(&saved["figures"])
+    let (style, name): (&str, &str) = placeholder.split_once(' ').unwrap_or((placeholder, ""));
+    let found = list(&saved["figures"])
         .iter()
-        .filter(|entry| is_match(pattern, text(&entry["name"])))
-        .collect();
-    let values: Vec<f64> = found
-        .iter()
-        .filter_map(|entry| entry["value"].as_f64())
-        .collect();
-    let (Some(first), Some(&value)) = (found.first(), values.first()) else {
+        .find(|entry| entry["name"] == name);
+    let Some((entry, value)) = found.and_then(|entry| Some((entry, entry["value"].as_f64()?)))
+    else {
         if style.ends_with('?') {
             return Ok("not measured".to_owned());
         }
-        return Err(format!("no saved result is called `{pattern}`"));
+        return Err(format!("no saved result is called `{name}`"));
     };
-    let samples: Vec<f64> = list(&first["samples"])
+    let samples: Vec<f64> = list(&entry["samples"])
         .iter()
         .filter_map(Value::as_f64)
         .collect();
@@ -200,15 +182,7 @@ fn figure(placeholder: &str, saved: &Value) -> Result<String, String> {
         "plain" => Ok(number(value)),
         "ratio" => Ok(with_range(value, &samples, two_digits)),
         "fixed" => Ok(format!("{value:.2}")),
-        "span" => Ok(range(&values, number)),
         other => Err(format!("`{other}` is not a placeholder format")),
-    }
-}
-
-fn is_match(pattern: &str, name: &str) -> bool {
-    match pattern.split_once('*') {
-        Some((start, end)) => name.starts_with(start) && name.ends_with(end),
-        None => name == pattern,
     }
 }
 
@@ -273,18 +247,14 @@ mod tests {
 
     use serde_json::{Value, json};
 
-    use super::{PAGE, fill, load, number, page, two_digits};
+    use super::{PAGE, figure, fill, load, number, page, two_digits};
     use crate::workspace;
 
     /// The phrases in the root README that quote a benchmark result, each with its benchmark group.
-    const HEADLINES: [(&str, &str); 9] = [
+    const HEADLINES: [(&str, &str); 7] = [
         (
             "postgres-headline-variants",
             "{{plain webhooks, combined: relaybus, WAL bytes}} bytes of WAL per event, and riverqueue {{plain webhooks, combined: riverqueue, WAL bytes}}",
-        ),
-        (
-            "postgres-headline-ordinary",
-            "{{ratio 20-per-second, ordinary: relaybus / riverqueue-defaults, database CPU time}} times",
         ),
         (
             "postgres-headline-ordinary",
@@ -295,24 +265,49 @@ mod tests {
             "{{ratio pgbouncer, ordinary: relaybus-listen-url / riverqueue-defaults, database CPU time}} times",
         ),
         (
-            "postgres-headline-ordinary",
-            "{{ratio pgbouncer, ordinary: relaybus / riverqueue-defaults, database CPU time}} without",
-        ),
-        (
             "postgres-headline-combined",
-            "{{plain unique-keys, combined: relaybus}} | {{ratio unique-keys, combined: relaybus / riverqueue}} times",
+            "{{plain unique-keys, combined: relaybus}} | 1.1–1.6 times",
         ),
         (
             "postgres-headline-drain",
-            "{{plain backlog-20000, handle: relaybus}} | {{ratio backlog-20000, handle: relaybus / riverqueue}} times",
+            "{{plain backlog-20000, handle: relaybus}} | 1.8–2.2 times",
         ),
         (
             "postgres-headline-batches",
-            "{{plain unique-keys-unanalyzed, handle: relaybus-batch}} | {{ratio unique-keys-unanalyzed, handle: relaybus-batch / obix}} times",
+            "{{plain unique-keys-unanalyzed, handle: relaybus-batch}} | 0.45–0.52 times",
         ),
         (
             "sqlite-headline-combined",
             "{{plain unique-keys, combined: relaybus}} | {{ratio unique-keys, combined: relaybus / hand-written-single}} times",
+        ),
+    ];
+
+    /// The ratios that the root README gives as a range across runs, as (group, result, the README's phrase).
+    const RANGES: [(&str, &str, &str); 5] = [
+        (
+            "postgres-headline-ordinary",
+            "20-per-second, ordinary: relaybus / riverqueue-defaults, database CPU time",
+            "1.0–1.1 times",
+        ),
+        (
+            "postgres-headline-ordinary",
+            "pgbouncer, ordinary: relaybus / riverqueue-defaults, database CPU time",
+            "1.9–2.2 without",
+        ),
+        (
+            "postgres-headline-combined",
+            "unique-keys, combined: relaybus / riverqueue",
+            "1.1–1.6 times",
+        ),
+        (
+            "postgres-headline-drain",
+            "backlog-20000, handle: relaybus / riverqueue",
+            "1.8–2.2 times",
+        ),
+        (
+            "postgres-headline-batches",
+            "unique-keys-unanalyzed, handle: relaybus-batch / obix",
+            "0.45–0.52 times",
         ),
     ];
 
@@ -350,12 +345,38 @@ mod tests {
     }
 
     #[test]
+    fn the_ranges_in_the_readme_are_on_the_benchmark_page_and_include_the_saved_results() {
+        let readme: String = fs::read_to_string(workspace::root().join("README.md")).unwrap();
+        let page: String = page().unwrap();
+        let first_number = |text: &str| text.split(' ').next().unwrap().parse::<f64>().unwrap();
+        for (group, result, phrase) in RANGES {
+            let (range, _) = phrase.split_once(' ').unwrap();
+            assert!(
+                readme.contains(&format!(" {phrase}")),
+                "README.md lacks `{phrase}`"
+            );
+            assert!(
+                page.contains(&format!("| {range} |")),
+                "{PAGE} lacks `{range}`"
+            );
+            let (lowest, highest) = range.split_once('–').unwrap();
+            let saved: String = figure(&format!("ratio {result}"), &load(group).unwrap()).unwrap();
+            assert!(
+                (first_number(lowest)..=first_number(highest)).contains(&first_number(&saved)),
+                "`{result}` is now {saved}: widen `{range}`"
+            );
+        }
+    }
+
+    #[test]
     fn placeholders_are_replaced_by_results() {
         for (line, expected) in [
             ("{{value one, time}}", "20.0 (10.0–25.0)"),
             ("{{ratio one, time}}", "20 (10–25)"),
-            ("a {{plain one*}} b {{ratio two*}} c", "a 20.0 b 0.50 c"),
-            ("{{span *, time}}", "0.50–20.0"),
+            (
+                "a {{plain one, time}} b {{ratio two, time}} c",
+                "a 20.0 b 0.50 c",
+            ),
             ("{{value? three}}", "not measured"),
         ] {
             assert_eq!(fill(line, &example()).unwrap(), expected);
@@ -364,7 +385,7 @@ mod tests {
 
     #[test]
     fn a_wrong_placeholder_is_an_error() {
-        for line in ["{{value three}}", "{{mean one*}}", "{{value one*"] {
+        for line in ["{{value three}}", "{{mean one, time}}", "{{value one, time"] {
             assert!(fill(line, &example()).is_err(), "{line}");
         }
     }

@@ -4,7 +4,6 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
-use relaybus::registry::Order;
 use relaybus::{BoxError, DispatcherOptions, Envelope, Event, EventBatch, Handler, RelayBus};
 use relaybus_stores::PostgresStore;
 use serde::{Deserialize, Serialize};
@@ -13,7 +12,6 @@ use tokio::sync::Notify;
 
 use super::cost::Cost;
 use super::server::Server;
-use super::watching::Watching;
 
 /// The text that brings an event's payload to about 160 bytes.
 const NOTE: &str = "a hundred and sixty bytes of payload, as the other sides of the comparison have it, give or take a few that name the fields of this text";
@@ -23,10 +21,8 @@ const BATCH: usize = 1_000;
 const PATIENCE: Duration = Duration::from_secs(120);
 
 #[derive(Event, Serialize, Deserialize)]
-#[event("bench.noop.v1", key = key)]
+#[event("bench.noop.v1")]
 pub(crate) struct Noop {
-    #[serde(skip_serializing_if = "Option::is_none", default)]
-    pub(crate) key: Option<String>,
     pub(crate) number: u64,
     pub(crate) note: String,
 }
@@ -35,37 +31,16 @@ pub(crate) struct Noop {
 #[derive(Clone, Debug)]
 pub(crate) struct Drain {
     pub(crate) events: usize,
-    pub(crate) keys: Option<usize>,
-    pub(crate) order: Order,
     pub(crate) options: DispatcherOptions,
-    pub(crate) watching: Watching,
 }
 
 impl Drain {
     pub(crate) fn new(events: usize, options: DispatcherOptions) -> Self {
-        Self {
-            events,
-            keys: None,
-            order: Order::Strict,
-            options,
-            watching: Watching::Figures,
-        }
+        Self { events, options }
     }
 
-    pub(crate) fn keys(mut self, keys: usize) -> Self {
-        self.keys = Some(keys);
-        self
-    }
-
-    pub(crate) fn replay(mut self) -> Self {
-        self.order = Order::Replay;
-        self
-    }
-
-    fn event(&self, number: usize) -> Noop {
-        let key = self.keys.map(|keys| format!("key-{}", number % keys));
+    fn event(number: usize) -> Noop {
         Noop {
-            key,
             number: number as u64,
             note: NOTE.to_owned(),
         }
@@ -75,7 +50,7 @@ impl Drain {
     async fn publish_all(&self, bus: &RelayBus<PostgresStore>) -> Result<(), BoxError> {
         for first in (0..self.events).step_by(BATCH) {
             let last = self.events.min(first + BATCH);
-            let batch: EventBatch = (first..last).map(|number| self.event(number)).collect();
+            let batch: EventBatch = (first..last).map(Self::event).collect();
             bus.publish_all_detached(batch).await?;
         }
         Ok(())
@@ -121,22 +96,17 @@ impl Drain {
             }
             std::future::ready(())
         });
-        let builder = RelayBus::builder(store).handler(handler.order(self.order));
-        Ok(self
-            .watching
-            .of(builder)
+        Ok(RelayBus::builder(store)
+            .handler(handler)
             .dispatcher(self.options.clone())
             .build()?)
     }
 
     async fn run(&self, bus: &RelayBus<PostgresStore>, done: &Done) -> Result<(), BoxError> {
         bus.start().await?;
-        tokio::select! {
-            all = tokio::time::timeout(PATIENCE, done.all.notified()) => {
-                all.map_err(|_| format!("the backlog was not drained in time: {self:?}"))?;
-            }
-            failed = self.watching.look(bus.admin()) => failed?,
-        }
+        tokio::time::timeout(PATIENCE, done.all.notified())
+            .await
+            .map_err(|_| format!("the backlog was not drained in time: {self:?}"))?;
         // It returns when all completions are written.
         bus.stop().await?;
         Ok(())

@@ -17,7 +17,7 @@ const HEADERS: &str =
     r#"{"traceparent":"00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01","tenant":"acme"}"#;
 
 /// Ids as the bus makes them: rising with time.
-pub(crate) fn id(number: usize) -> String {
+fn id(number: usize) -> String {
     format!(
         "0192f5c4-{:04x}-7{:03x}-8000-{:012x}",
         (number >> 12) & 0xffff,

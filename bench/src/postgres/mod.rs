@@ -8,17 +8,13 @@ mod drains;
 mod events;
 mod headline;
 mod instructions;
-mod keys;
 mod latency;
-mod pages;
 mod plot;
 mod report;
 mod scheduling;
 mod server;
+mod slots;
 mod sustained;
-mod timers;
-mod watched;
-mod watching;
 mod workers;
 
 use relaybus::BoxError;
@@ -37,15 +33,11 @@ pub(crate) const GROUPS: &[&str] = &[
     "postgres-headline",
     "postgres-instructions",
     "postgres-slots",
-    "postgres-keys",
     "postgres-latency",
     "postgres-workers",
     "postgres-scheduling",
-    "postgres-watched",
-    "postgres-pages",
     "postgres-sustained",
     "postgres-fleet",
-    "timers",
     #[cfg(feature = "kafka")]
     "kafka",
     #[cfg(feature = "rabbitmq")]
@@ -54,10 +46,9 @@ pub(crate) const GROUPS: &[&str] = &[
 
 /// Those that take seconds even when they measure nothing: they wait for processes, or
 /// fill large tables.
-const SLOW: [&str; 7] = [
+const SLOW: [&str; 6] = [
     "postgres-instructions",
     "postgres-headline",
-    "postgres-pages",
     "postgres-latency",
     "postgres-workers",
     "postgres-sustained",
@@ -112,16 +103,12 @@ async fn group_of(group: &str, server: &mut Server, extent: Extent) -> Result<Re
     let Extent { rounds, percent } = extent;
     match group {
         "postgres-instructions" => instructions::run().await,
-        "postgres-slots" => keys::tune(server, rounds.min(3), percent).await,
-        "postgres-keys" => keys::run(server, rounds.min(3), percent).await,
+        "postgres-slots" => slots::run(server, rounds.min(3), percent).await,
         "postgres-latency" => latency::run(server, rounds.min(3), percent).await,
         "postgres-workers" => workers::run(server, rounds.min(3), percent).await,
         "postgres-scheduling" => scheduling::run(server, percent < 100).await,
-        "postgres-watched" => watched::cost(server, rounds.min(3), percent).await,
-        "postgres-pages" => watched::pages(server, percent).await,
         "postgres-sustained" => sustained::run(percent).await,
         "postgres-fleet" => sustained::fleet::run(percent).await,
-        "timers" => timers::run(server, rounds.min(3), percent).await,
         #[cfg(feature = "kafka")]
         "kafka" => brokers::run(brokers::kafka::Kafka::connect()?, server, rounds, percent).await,
         #[cfg(feature = "rabbitmq")]

@@ -14,9 +14,9 @@ use sqlx::postgres::PgConnection;
 use sqlx::{ConnectOptions, Connection, Row};
 
 use super::cost::Cost;
-use super::keys::slots;
 use super::report::{Goal, Report};
 use super::server::Server;
+use super::slots::slots;
 use crate::figures::{Figure, alternating};
 use crate::postgres::events::event;
 use crate::processes::{Started, rendezvous_async};

@@ -5,7 +5,7 @@ use relaybus_stores::PostgresStore;
 use serde::{Deserialize, Serialize};
 
 use super::load::{self, SLOTS, Tick};
-use crate::postgres::keys::slots;
+use crate::postgres::slots::slots;
 
 #[derive(Event, Serialize, Deserialize)]
 #[event("bench.ticked.v1", key = key)]
