@@ -37,6 +37,10 @@ mod release_0_7_0;
 #[rustfmt::skip]
 #[path = "../0.9.0/api/mod.rs"]
 mod release_0_9_0;
+#[allow(clippy::all, reason = "frozen code cannot follow new lints")]
+#[rustfmt::skip]
+#[path = "../0.10.0/api/mod.rs"]
+mod release_0_10_0;
 
 #[path = "api/adapters.rs"]
 mod adapters;

@@ -36,7 +36,7 @@ use process::{PROGRAM, Process};
 
 /// The release that runs beside the current code. `RELAYBUS_TEST_PREVIOUS` selects an older one.
 static PREVIOUS: LazyLock<String> = LazyLock::new(|| {
-    relaybus_servers::variable("RELAYBUS_TEST_PREVIOUS").unwrap_or_else(|| "0.9.0".to_owned())
+    relaybus_servers::variable("RELAYBUS_TEST_PREVIOUS").unwrap_or_else(|| "0.10.0".to_owned())
 });
 /// Enough ordering keys that two workers each get some, however they divide the lanes.
 const ACCOUNTS: u64 = 12;
