@@ -203,6 +203,8 @@ async fn each_outage_of_the_address_warns_once_and_cancels_no_handler() {
             (warnings.count(UNAVAILABLE), warnings.count("secret")),
             (outage, 0)
         );
+        let address: String = format!("`127.0.0.1:{}`", direct.port());
+        assert_eq!(warnings.count(&address), outage);
         if outage == 1 {
             admin
                 .execute(AssertSqlSafe(format!(
@@ -239,4 +241,16 @@ async fn each_outage_of_the_address_warns_once_and_cancels_no_handler() {
         .execute(AssertSqlSafe(format!("DROP ROLE {role}")))
         .await
         .unwrap();
+}
+
+#[tokio::test]
+async fn only_a_store_without_the_option_is_advised_to_set_it() {
+    let (schema, pooler) = (Schema::new(), pooled::start(IGNORING));
+    let plain = store(pooler.port(), &schema);
+    for (builder, advice) in [(plain.clone().listen_url(kit::url()), 0), (plain, 1)] {
+        let lines = Warnings::down_to(tracing::Level::INFO);
+        web(builder).await.stop().await;
+        assert_eq!(lines.count("detected a connection pooler"), 1);
+        assert_eq!(lines.count("`listen_url`"), advice);
+    }
 }

@@ -16,15 +16,20 @@ pub struct Warnings {
 
 impl Warnings {
     pub fn collect() -> Self {
+        Self::down_to(Level::WARN)
+    }
+
+    /// Also collects less severe lines, including those of `level`.
+    pub fn down_to(level: Level) -> Self {
         // With only one subscriber, `tracing` caches whether a warning is enabled from the first thread that reaches
         // it, which may belong to another test. With two subscribers, it consults both.
         static SECOND: LazyLock<Dispatch> =
-            LazyLock::new(|| Dispatch::new(Capture(Arc::default())));
+            LazyLock::new(|| Dispatch::new(Capture(Arc::default(), Level::WARN)));
         LazyLock::force(&SECOND);
         let lines = Arc::<Mutex<Vec<String>>>::default();
         Self {
             lines: Arc::clone(&lines),
-            _guard: tracing::subscriber::set_default(Capture(lines)),
+            _guard: tracing::subscriber::set_default(Capture(lines, level)),
         }
     }
 
@@ -39,11 +44,11 @@ impl Warnings {
     }
 }
 
-struct Capture(Arc<Mutex<Vec<String>>>);
+struct Capture(Arc<Mutex<Vec<String>>>, Level);
 
 impl Subscriber for Capture {
     fn enabled(&self, metadata: &Metadata<'_>) -> bool {
-        *metadata.level() <= Level::WARN
+        *metadata.level() <= self.1
     }
 
     fn new_span(&self, _: &Attributes<'_>) -> Id {

@@ -37,6 +37,8 @@ mod early_ends;
 mod ended_transactions;
 #[path = "../shared/finalize.rs"]
 mod finalize;
+#[cfg(unix)]
+mod full_pooler;
 mod guards;
 mod handles;
 mod kit;

@@ -15,7 +15,7 @@ use sqlx::{AssertSqlSafe, Connection, PgPool, Row};
 
 use super::activity::Route;
 use super::pooled::Pooled;
-use super::pooler::adapt_options;
+use super::pooler::{SessionFeatures, adapt_options};
 use crate::postgres::background::{SERVER_TIMEOUT, run_to_completion, sleep, timeout};
 use crate::postgres::encoding::args::{Binds, Time, query};
 use crate::postgres::error::{is_connection_lost, is_stale_plan, store_error};
@@ -40,9 +40,8 @@ impl Inner {
             let store = store.upgrade()?;
             let features = store.link.features();
             // A pooler in session mode queues only new connections, and the question must wait in that queue too.
-            let pools_sessions = features.keeps_sessions && !features.settings;
             Some(Route {
-                pool: (!pools_sessions).then(|| store.internal_pool.clone()),
+                pool: (!features.pools_sessions()).then(|| store.internal_pool.clone()),
                 options: adapt_options(store.login.options(), features, &[]),
             })
         };
@@ -105,7 +104,16 @@ impl Inner {
             return Ok(());
         }
         let plain = self.login.options();
-        let found = |features| {
+        let found = |features: SessionFeatures| {
+            match (features.keeps_sessions, &self.builder.listen_url) {
+                (true, _) => {}
+                (false, Some(_)) => {
+                    tracing::info!("detected a connection pooler in transaction mode")
+                }
+                (false, None) => tracing::info!(
+                    "detected a connection pooler in transaction mode, which does not deliver notifications: events from other processes are only found by polling, unless the store has a `listen_url`"
+                ),
+            }
             if self.owns_pool {
                 self.pool
                     .set_connect_options(adapt_options(plain.clone(), features, &[]));

@@ -87,7 +87,7 @@ impl ListenUrl {
     /// Logs the error once per outage, and returns no listener.
     pub(super) fn warn(&self, error: &Error) -> Option<PgListener> {
         if lock(&self.logged).replace(error.code()) != Some(error.code()) {
-            tracing::warn!(error = %Escaped(&relaybus::observe::ErrorInfo::of(error).message), "could not connect to the `listen_url`, or compare its database with the pooler's: until that succeeds, events from other processes are only found by polling");
+            tracing::warn!(address = %Escaped(&address_of(&self.options)), error = %Escaped(&relaybus::observe::ErrorInfo::of(error).message), "could not connect to the `listen_url`, or compare its database with the pooler's: until that succeeds, events from other processes are only found by polling");
         }
         None
     }
