@@ -151,7 +151,7 @@ impl<'r> Unpacker<'r> {
             payload,
         ] = *parts;
         let number = |index: usize| numbers[index].ok_or("a number of it is missing");
-        let stored_at = number(7)?;
+        let stored_at = numbers[7].ok_or("it was deleted from the table of events")?;
         let id = id
             .and_then(decode_id)
             .ok_or("its id is not one of this store")?;

@@ -39,7 +39,9 @@
 //! - *Two workers take over the same session.* The second finds `claims` changed, and changes nothing.
 //! - *The worker that takes over dies between the steps.* The fenced row remains, so the next sweep starts again.
 //!
-//! A takeover also releases rows whose session has no row in `sessions`, although these rules never produce such rows.
+//! A takeover also releases rows whose session has no row in `sessions`, because an operator has deleted it. The next
+//! session to open notices that, and inserts a fenced session in the same transaction (`open_session` in `lease.sql`).
+//! A takeover therefore follows even if that process dies, and it never releases the rows of a live session.
 //!
 //! A session whose lease has expired continues normally until it is taken over, because a renewal only requires that
 //! its row exists and is not fenced.

@@ -130,7 +130,7 @@ impl Inner {
             }
         });
         let results = self.write("release deliveries", calls).await?;
-        let last = results.last().and_then(|last| last.first());
+        let last = results.last().and_then(|last| last.get(1));
         Ok(last.is_some_and(|delete| delete.changes > 0))
     }
 

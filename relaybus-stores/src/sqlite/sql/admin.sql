@@ -10,7 +10,7 @@ FROM {events} e WHERE e.id > :after AND (:type IS NULL OR e.type = :type) ORDER 
 -- A page of deliveries in event order, either of one status or (with the optional section `all`) of every status.
 -- Pending and processing deliveries are in `ready`, except followers, which are in `waiting`.
 -- binds: after_seq after_handler limit handler key type
-SELECT l.*, e.id, e.type, e.created_at, e.key, l.status = 3 AND {>is_parked} FROM (
+SELECT l.*, {>event_of_delivery}, coalesce(e.key, l.key), l.status = 3 AND {>is_parked} FROM (
   {#pending}SELECT d.seq, d.handler, d.key, d.attempts, d.due_at, NULL AS ended_at, 0 AS status, d.claims, NULL AS session, d.last_error
   FROM {ready} d WHERE d.session IS NULL AND {>is_no_marker} {>filter}
   UNION ALL SELECT d.seq, d.handler, d.key, d.attempts, d.due_at, NULL, 0, d.claims, NULL, d.last_error
@@ -25,7 +25,7 @@ SELECT l.*, e.id, e.type, e.created_at, e.key, l.status = 3 AND {>is_parked} FRO
   {#dead}SELECT d.seq, d.handler, d.key, d.attempts, d.due_at, d.died_at AS ended_at, 3 AS status, d.claims, NULL AS session, d.last_error
   FROM {dead} d WHERE true {>filter}{/dead}
   ORDER BY 1, 2 LIMIT :limit + 0) l
-CROSS JOIN {events} e ON e.seq = l.seq ORDER BY l.seq, l.handler;
+LEFT JOIN {events} e ON e.seq = l.seq ORDER BY l.seq, l.handler;
 
 -- name: filter
 AND (d.seq, d.handler) > (:after_seq, :after_handler){#by_handler} AND d.handler = :handler{/by_handler}{#by_key}

@@ -21,7 +21,8 @@ SELECT owner FROM {sessions} WHERE NOT EXISTS (SELECT 1 FROM {meta} WHERE name =
 -- no liveness lock, which the caller lists in `ended`.
 --
 -- A row in `meta` records which schema revision this worker supports, so that workers of an older release can be
--- detected.
+-- detected. If such a row has outlived its session, an operator may have deleted the session and left its deliveries
+-- claimed. The script then inserts a nameless session that has ended, whose takeover releases them.
 --
 -- The session's id is at least the current time in milliseconds. A plain counter would go back when a backup is
 -- restored, and could repeat the id of a running session.
@@ -30,6 +31,7 @@ UPDATE {sessions} SET expires_at = min(expires_at, 0) WHERE NOT EXISTS (SELECT 1
   AND owner IN (SELECT value FROM json_each(:ended));
 INSERT INTO {meta} (name, value) VALUES ('clock', :clock) ON CONFLICT (name) DO UPDATE SET value = excluded.value WHERE value <> excluded.value;
 DELETE FROM {meta} WHERE name GLOB 'session:*' AND substr(name, 9) NOT IN (SELECT rtrim(owner, ' ') FROM {sessions});
+INSERT INTO {sessions} (owner, expires_at) SELECT '', -1 WHERE changes() > 0;
 INSERT OR REPLACE INTO {meta} (name, value) VALUES ('session:' || rtrim(:owner, ' '), CAST(:revision AS TEXT));
 INSERT INTO {sessions} (id, owner, expires_at, handlers)
 SELECT max(:millis, coalesce(max(seq), 0) + 1), :owner, :expires_at, :handlers FROM sqlite_sequence WHERE name = '{sessions}' RETURNING id;
@@ -55,7 +57,10 @@ COMMIT;
 
 -- name: delete_session
 -- Deletes a session that is marked as ended (by a negative expiry), and commits the transaction that released its
--- deliveries. `handed_back` increments a counter that other processes watch, which wakes their dispatchers.
+-- deliveries. `handed_back` increments a counter that other processes watch, which wakes their dispatchers. The
+-- session's row in `meta` goes with it, unless another session has the same name.
+DELETE FROM {meta} WHERE name = (SELECT 'session:' || rtrim(owner, ' ') FROM {sessions} s WHERE id = :session AND expires_at < 0
+  AND NOT EXISTS (SELECT 1 FROM {sessions} WHERE id <> s.id AND rtrim(owner, ' ') = rtrim(s.owner, ' ')));
 DELETE FROM {sessions} WHERE id = :session AND expires_at < 0;
 {>handed_back}
 COMMIT;

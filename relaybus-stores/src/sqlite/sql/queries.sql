@@ -27,10 +27,15 @@ SELECT d.handler, d.seq, d.key, d.due_at, d.claims, d.attempts, NULL AS session,
 l.handler, l.seq, l.key, l.due_at, l.claims, l.attempts, l.session, l.last_error, l.died_at, l.error_id, l.follows,
   l.died_at IS NOT NULL AND {>is_parked} AS is_parked,
   (SELECT group_concat(value, char(10)) FROM json_each(l.failures)) AS failures,
-  (SELECT owner FROM {sessions} WHERE id = l.session) AS owner, e.id, e.type, e.created_at
+  (SELECT owner FROM {sessions} WHERE id = l.session) AS owner, {>event_of_delivery}
+
+-- name: event_of_delivery
+-- If an operator has deleted the event, placeholders keep its deliveries in the lists, so that they can be discarded.
+coalesce(e.id, CAST(x'00' || 'deleted-event-at-' || l.seq AS BLOB)) AS id, coalesce(e.type, 'deleted') AS type,
+  coalesce(e.created_at, l.due_at) AS created_at
 
 -- name: with_event
-l CROSS JOIN {events} e ON e.seq = l.seq
+l LEFT JOIN {events} e ON e.seq = l.seq
 
 -- name: page_unfinished
 -- A page of a handler's unfinished deliveries. The list starts with heads and deliveries without a key (`ready`),

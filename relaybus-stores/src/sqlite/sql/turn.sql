@@ -60,7 +60,7 @@ FROM (VALUES {#done ", "}{>completion}{/done}) WHERE column1 IS NOT NULL;
 (SELECT group_concat(concat({>packed},
     CASE WHEN octet_length(e.headers) + octet_length(e.payload) <= :head_bytes THEN e.headers END,
     CASE WHEN octet_length(e.headers) + octet_length(e.payload) <= :head_bytes THEN e.payload END), '')
-  FROM ({>candidates}) c CROSS JOIN {events} e ON e.seq = c.seq){#with_followers},
+  FROM ({>candidates}) c LEFT JOIN {events} e ON e.seq = c.seq){#with_followers},
 -- The followers that may join a run. A head that was claimed before gets none: it runs alone, so that a crash counts
 -- only against the delivery that was running.
 (SELECT group_concat(concat({>packed},
@@ -69,7 +69,7 @@ FROM (VALUES {#done ", "}{>completion}{/done}) WHERE column1 IS NOT NULL;
   FROM ({>candidates}) h
   CROSS JOIN {waiting} c ON c.handler = h.handler AND c.key = h.key AND c.seq IN (
     SELECT x.seq FROM {waiting} x WHERE x.handler = h.handler AND x.key = h.key ORDER BY x.seq LIMIT :followers + 0)
-  CROSS JOIN {events} e ON e.seq = c.seq WHERE h.claims = 0 AND c.seq > h.seq){/with_followers};
+  LEFT JOIN {events} e ON e.seq = c.seq WHERE h.claims = 0 AND c.seq > h.seq){/with_followers};
 -- Claim the heads that were just read, unless the session has ended. An insert into the view `marks` sets `session` on
 -- the delivery's row.
 INSERT INTO {marks} (handler, due_at, seq, session)
@@ -94,11 +94,11 @@ COMMIT;
 -- Serializes a delivery `c` and its event `e`, so that a claim can return many deliveries in one value, which
 -- `claim/result.rs` decodes. The format is 16 comma-separated numbers, a colon, and then the variable-length fields,
 -- whose lengths are among those numbers. The claim statement appends the headers and the payload, unless they are too
--- large.
-octet_length(c.handler), ',', c.due_at, ',', c.seq, ',', c.claims, ',', c.attempts, ',', octet_length(e.key), ',', octet_length(e.id), ',',
+-- large. If an operator has deleted the event, its fields are empty, and the delivery becomes a dead letter.
+octet_length(c.handler), ',', c.due_at, ',', c.seq, ',', c.claims, ',', c.attempts, ',', octet_length(coalesce(e.key, c.key)), ',', octet_length(e.id), ',',
     e.created_at, ',', e.occurred_at, ',', octet_length(e.type), ',', octet_length(e.source), ',', octet_length(e.correlation), ',',
     octet_length(e.causation), ',', octet_length(e.headers), ',', octet_length(e.payload), ',', c.key IS NOT NULL, ':',
-    c.handler, e.key, e.id, e.type, e.source, e.correlation, e.causation
+    c.handler, coalesce(e.key, c.key), e.id, e.type, e.source, e.correlation, e.causation
 
 -- name: large
 -- Reads the headers and payload of an event that was too large to be returned with its claim.
