@@ -1,12 +1,14 @@
-//! Errors for files and folders that Unix permissions make inaccessible.
+//! Files and folders that Unix permissions make inaccessible.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use relaybus::store::EventStore;
+use relaybus::store::{EventStore, StoreTransaction, TransactionOptions};
 use relaybus_servers::is_root;
+use sqlx::{ConnectOptions, Connection};
 
-use crate::kit::{at, fresh, open};
+use crate::kit::{Worker, at, fresh, open};
+use crate::log::Warnings;
 use crate::processes::{FILE, ROLE, answer_of};
 
 /// The id of the unprivileged user `nobody`.
@@ -14,10 +16,14 @@ const NOBODY: u32 = 65534;
 
 /// Runs the child process without privileges: as `nobody` if this process is root, and otherwise as the current user.
 fn powerless(role: &str, file: &Path, program: &Path) -> String {
+    powerless_at("processes::a_process", role, file, program)
+}
+
+fn powerless_at(entry_point: &str, role: &str, file: &Path, program: &Path) -> String {
     use std::os::unix::process::CommandExt as _;
     let mut command = Command::new(program);
     command
-        .args(["--exact", "processes::a_process", "--nocapture"])
+        .args(["--exact", entry_point, "--nocapture"])
         .env(ROLE, role)
         .env(FILE, file);
     if is_root() {
@@ -91,4 +97,68 @@ async fn a_permission_error_names_the_file_or_folder() {
     );
     let answer = powerless("setup 100", &inner.join("new/bus.db"), &program);
     assert!(answer.contains("create its directory first"), "{answer}");
+}
+
+/// Not a test: a worker that publishes, and prints which files it has locked and how often it has warned.
+#[tokio::test]
+async fn a_worker() {
+    let (Ok(_), Some(file)) = (std::env::var(ROLE), std::env::var_os(FILE)) else {
+        return;
+    };
+    let warnings = Warnings::collect();
+    let store = open(Path::new(&file)).await;
+    let mut worker = Worker::new(&store, at(0)).await;
+    for _ in 0..2 {
+        worker.sweep(0, at(0)).await.unwrap();
+    }
+    let options = sqlx::sqlite::SqliteConnectOptions::new().filename(&file);
+    let mut own = options.connect().await.unwrap();
+    let mut transaction = own.begin_with("BEGIN IMMEDIATE").await.unwrap();
+    let event = fresh(100, 1, |_| None, at(0));
+    store.append(&mut transaction, &event).await.unwrap();
+    transaction.rollback().await.unwrap();
+
+    let transaction = store.begin(&TransactionOptions::default()).await.unwrap();
+    let is_locked = |name: &str| {
+        let file = std::fs::File::open(store.path().with_extension(format!("db.relaybus-{name}")));
+        file.is_ok_and(|file| file.try_lock().is_err())
+    };
+    let (gate, pool, warnings) = (
+        is_locked("gate"),
+        is_locked("pool"),
+        warnings.count("lock file"),
+    );
+    println!("role gate {gate}, pool {pool}, warnings {warnings}");
+    transaction.commit().await.unwrap();
+}
+
+#[tokio::test]
+async fn the_lock_files_of_another_user_work_if_they_are_readable_and_otherwise_cause_one_warning()
+{
+    let (_folder, path, program) = guarded().await;
+    let store = open(&path).await;
+    let owner = format!("{:032x}", 1);
+    let request =
+        relaybus::store::SessionRequest::new(&owner, Vec::new(), crate::kit::LEASE, at(0));
+    let _session = store.open_session(&request).await.unwrap();
+    store.close().await.unwrap();
+    let file = |name: &str| path.with_extension(format!("db.relaybus-{name}"));
+    std::fs::write(file("pool"), "").unwrap();
+    let marks = cfg!(target_os = "linux") && option_env!("RELAYBUS_TEST_FALLBACKS").is_none();
+    for (queue, session, expected) in [
+        (0o444, 0o444, format!("gate true, pool {marks}, warnings 0")),
+        (0o444, 0o000, format!("gate true, pool {marks}, warnings 1")),
+        (
+            0o000,
+            0o444,
+            "gate false, pool false, warnings 1".to_owned(),
+        ),
+    ] {
+        for name in ["gate", "queue", "pool"] {
+            allow(&file(name), queue);
+        }
+        allow(&file(&format!("session-{owner}")), session);
+        let answer = powerless_at("permissions::a_worker", "worker", &path, &program);
+        assert_eq!(answer, expected);
+    }
 }

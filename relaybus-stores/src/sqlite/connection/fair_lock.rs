@@ -23,22 +23,28 @@
 //! on SQLite's own lock. A frozen process that holds the gate therefore cannot block the others. Only handlers retry
 //! the gate, for up to [`IN_PROCESS_TIMEOUT`], and between retries they let the other writers of their process go first.
 //!
-//! Races: a helper thread does the blocking wait for the file locks, so the kernel can grant the gate after the writer
-//! has timed out. The thread then passes the gate to a later writer if one is waiting, and otherwise unlocks it. While
-//! the thread waits, the process makes no other attempt to lock the files: both attempts would use the same descriptor,
-//! so the kernel would grant both. On Windows, a second lock through one handle waits for the first forever, so the
-//! process unlocks the queue file before the helper thread locks it.
+//! A helper thread does the blocking wait for the file locks, so the process keeps its place in the queue while a writer
+//! that has timed out polls for SQLite's lock. When the gate arrives, the process *keeps* it for that writer, whose next
+//! poll then succeeds. The writers behind it share that turn, or each of them would wait for another long transaction.
+//!
+//! Invariant: a kept gate is unlocked when the store's last writer leaves, even if that writer fails or is cancelled.
+//! It admits no more writers than were waiting when it arrived, and none after [`SHARED_TURN`].
+//!
+//! Races: the gate can arrive just as a writer times out, so the writer closes its channel before it gives up. While the
+//! thread waits or the gate is kept, the process makes no other attempt to lock the files: both attempts would use the
+//! same descriptor, so the kernel would grant both. On Windows, a second lock through one handle waits for the first
+//! forever, so the process unlocks the queue file before the helper thread locks it.
 
-use std::fs::{File, OpenOptions};
+use std::fs::File;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, PoisonError, mpsc};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, mpsc};
 use std::time::{Duration, Instant};
 
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
 
 use super::breaks::Breaks;
-use super::files::beside;
+use super::files::{beside, open_lock_file};
 use super::neighbours::Neighbours;
 use crate::background::{elapsed_since, instant, timeout};
 use crate::sqlite::options::BUSY_TIMEOUT;
@@ -53,6 +59,9 @@ const IN_PROCESS_TIMEOUT: Duration = BUSY_TIMEOUT;
 /// has given up. The process that holds the gate is then probably frozen or in a long transaction, so another long wait
 /// is unlikely to succeed.
 const STALLED_GATE_TIMEOUT: Duration = Duration::from_millis(20);
+/// How long a gate that arrived late admits further writers. It covers SQLite's poll interval of 100 ms, and is below
+/// [`GATE_TIMEOUT`], so that it does not make the next process late too.
+const SHARED_TURN: Duration = Duration::from_millis(200);
 /// Appended to the database's path to name the gate file, which a process locks while it writes.
 const GATE_SUFFIX: &str = ".relaybus-gate";
 /// Appended to the database's path to name the queue file. A process locks it while it waits for its turn to write, so
@@ -81,6 +90,7 @@ pub(crate) struct FairLock {
     /// writers, such as a lease renewal, wait behind at most one handler.
     handlers: Arc<Semaphore>,
     opened: Mutex<Option<Opened>>,
+    waiting: Arc<Mutex<Waiting>>,
     paths: [PathBuf; 2],
     /// Whether this store's last attempt to get its turn to write found another process writing or waiting to write.
     is_contended: AtomicBool,
@@ -99,7 +109,7 @@ struct Opened {
 struct Files {
     gate: File,
     queue: File,
-    waiting: Mutex<Waiting>,
+    waiting: Arc<Mutex<Waiting>>,
 }
 
 #[derive(Debug, Default)]
@@ -108,12 +118,32 @@ struct Waiting {
     since: Option<Instant>,
     /// The channel to the waiting writer. The helper thread sends it the guard of the file lock that gives this process
     /// its turn to write.
-    wanted: Option<oneshot::Sender<Locked>>,
+    wanted: Option<oneshot::Sender<Arc<Locked>>>,
+    /// The number of [`Place`]s.
+    places: usize,
+    /// A gate that arrived after its writer had timed out, when it arrived, and how many more writers it admits.
+    kept: Option<(Arc<Locked>, Instant, usize)>,
+}
+
+fn lock(waiting: &Mutex<Waiting>) -> MutexGuard<'_, Waiting> {
+    waiting.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+/// Counts a writer of this store while it waits or writes.
+#[derive(Debug)]
+pub(crate) struct Place(Arc<Mutex<Waiting>>);
+
+impl Drop for Place {
+    fn drop(&mut self) {
+        let mut waiting = lock(&self.0);
+        waiting.places -= 1;
+        if waiting.places == 0 {
+            waiting.kept = None;
+        }
+    }
 }
 
 /// A guard for the locked gate file, which gives this process its turn to write. Dropping the guard unlocks the file.
-/// If the helper thread gets the lock after the writer has timed out, the guard is dropped unused, so the gate does not
-/// stay locked.
 #[derive(Debug)]
 struct Locked(Arc<Files>);
 
@@ -126,7 +156,8 @@ impl Drop for Locked {
 /// A writer's turn to run a transaction. Dropping it lets the next writer, in this process or another, take its turn.
 #[derive(Debug)]
 pub(crate) struct WritePermit {
-    _locked: Option<Locked>,
+    _locked: Option<Arc<Locked>>,
+    _place: Place,
     _writer_slot: Option<OwnedSemaphorePermit>,
     _handler: Option<OwnedSemaphorePermit>,
     role: Role,
@@ -167,10 +198,17 @@ impl FairLock {
             writer_slot: Arc::new(Semaphore::new(1)),
             handlers: Arc::new(Semaphore::new(1)),
             opened: Mutex::new(None),
+            waiting: Arc::default(),
             paths: [GATE_SUFFIX, QUEUE_SUFFIX].map(|suffix| beside(database, suffix)),
             is_contended: AtomicBool::new(false),
             breaks: Arc::new(Breaks::new(neighbours)),
         }
+    }
+
+    /// Counts a writer as waiting. A writer that queues elsewhere before [`Self::enter`] calls this first.
+    pub(crate) fn place(&self) -> Place {
+        lock(&self.waiting).places += 1;
+        Place(Arc::clone(&self.waiting))
     }
 
     /// Waits for this writer's turn. After about [`IN_PROCESS_TIMEOUT`], it gives up and returns a permit anyway. A
@@ -187,7 +225,7 @@ impl FairLock {
             // slot during the pause would delay the transactions that the application runs through this store.
             self.breaks.take().await;
         }
-        let began: Instant = instant();
+        let (place, began): (Place, Instant) = (self.place(), instant());
         let (writer_slot, locked) = loop {
             let writer_slot = acquire(&self.writer_slot).await;
             self.breaks.wanted();
@@ -212,6 +250,7 @@ impl FairLock {
         }
         WritePermit {
             _locked: locked,
+            _place: place,
             _writer_slot: writer_slot,
             _handler: handler,
             role,
@@ -226,23 +265,25 @@ impl FairLock {
     /// Handlers that poll for SQLite's lock would also starve each other. The handler's own wait `began` before the
     /// helper thread's if another writer of this process has taken its turn.
     fn is_worth_waiting(&self, began: Instant) -> bool {
-        let opened = self.opened.lock().unwrap_or_else(PoisonError::into_inner);
-        let since = opened.as_ref().and_then(|opened| {
-            let waiting = opened.files.waiting.lock();
-            waiting.unwrap_or_else(PoisonError::into_inner).since
-        });
+        let since: Option<Instant> = lock(&self.waiting).since;
         since.is_some_and(|since| elapsed_since(since.min(began)) < IN_PROCESS_TIMEOUT)
     }
 
-    async fn lock_file(&self) -> Option<Locked> {
+    async fn lock_file(&self) -> Option<Arc<Locked>> {
         let (wanted, mut granted) = oneshot::channel();
         let limit = {
             let mut opened = self.opened.lock().unwrap_or_else(PoisonError::into_inner);
             if opened.is_none() {
-                *opened = Opened::new(&self.paths);
+                *opened = Opened::new(&self.paths, &self.waiting);
             }
             let Opened { files, thread } = opened.as_ref()?;
-            let mut waiting = files.waiting.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut waiting = lock(&self.waiting);
+            if let Some((locked, arrived, admits @ 1..)) = waiting.kept.take()
+                && elapsed_since(arrived) < SHARED_TURN
+            {
+                waiting.kept = Some((Arc::clone(&locked), arrived, admits - 1));
+                return Some(locked);
+            }
             if waiting.since.is_none() {
                 let is_queued = files.queue.try_lock().is_ok();
                 let is_free = is_queued && files.gate.try_lock().is_ok();
@@ -255,7 +296,7 @@ impl FairLock {
                     let _ = files.queue.unlock();
                 }
                 if is_free {
-                    return Some(Locked(Arc::clone(files)));
+                    return Some(Arc::new(Locked(Arc::clone(files))));
                 }
                 thread.send(Arc::clone(files)).ok()?;
             }
@@ -270,8 +311,11 @@ impl FairLock {
         };
         match timeout(limit, &mut granted).await {
             Some(locked) => locked.ok(),
-            // The helper thread may have delivered the lock just after the timeout.
-            None => granted.try_recv().ok(),
+            None => {
+                // The helper thread may have delivered the lock just after the timeout.
+                granted.close();
+                granted.try_recv().ok()
+            }
         }
     }
 }
@@ -279,20 +323,11 @@ impl FairLock {
 impl Opened {
     /// Opens the lock files and starts the helper thread. This happens at the first write, because the directory may
     /// not exist earlier.
-    fn new([gate, queue]: &[PathBuf; 2]) -> Option<Self> {
-        let open = |path| {
-            OpenOptions::new()
-                .read(true)
-                .write(true)
-                .create(true)
-                .truncate(false)
-                .open(path)
-                .ok()
-        };
+    fn new([gate, queue]: &[PathBuf; 2], waiting: &Arc<Mutex<Waiting>>) -> Option<Self> {
         let files = Arc::new(Files {
-            gate: open(gate)?,
-            queue: open(queue)?,
-            waiting: Mutex::default(),
+            gate: open_lock_file(gate)?,
+            queue: open_lock_file(queue)?,
+            waiting: Arc::clone(waiting),
         });
         let (thread, requests) = mpsc::channel::<Arc<Files>>();
         let started = std::thread::Builder::new()
@@ -315,12 +350,13 @@ fn wait_for_lock(files: &Arc<Files>) {
     if queued {
         let _ = files.queue.unlock();
     }
-    let mut waiting = files.waiting.lock().unwrap_or_else(PoisonError::into_inner);
+    let mut waiting = lock(&files.waiting);
     waiting.since = None;
-    let wanted = waiting.wanted.take();
-    drop(waiting);
-    if let (Some(wanted), Some(locked)) = (wanted, locked) {
-        // If the writer has timed out, the send fails and drops the guard, which unlocks the file for other processes.
-        let _ = wanted.send(locked);
+    // The send fails if the writer has timed out.
+    if let (Some(wanted), Some(locked)) = (waiting.wanted.take(), locked)
+        && let Err(locked) = wanted.send(Arc::new(locked))
+        && waiting.places > 0
+    {
+        waiting.kept = Some((locked, instant(), waiting.places));
     }
 }

@@ -1,6 +1,9 @@
-//! The names and the identity of the store's files.
+//! The names, the identity and the permissions of the store's files.
 
+use std::fs::File;
+use std::io::{Error, ErrorKind};
 use std::path::{Path, PathBuf};
+use std::sync::Once;
 
 use relaybus::store::stable_hash;
 
@@ -9,6 +12,26 @@ pub(crate) fn beside(database: &Path, suffix: &str) -> PathBuf {
     let mut name = database.as_os_str().to_owned();
     name.push(suffix);
     name.into()
+}
+
+/// Opens or creates a file that processes only lock. Read permission is enough, because another user may own the file.
+pub(crate) fn open_lock_file(path: &Path) -> Option<File> {
+    let mut options = File::options();
+    let opened = options.read(true).append(true).create(true).open(path);
+    let opened = opened.or_else(|error| File::open(path).map_err(|_| error));
+    opened.map_err(|error| warn_if_denied(path, &error)).ok()
+}
+
+/// Warns once per process that a lock file is inaccessible. Windows also denies access to a file that is being deleted.
+pub(crate) fn warn_if_denied(path: &Path, error: &Error) {
+    static WARNED: Once = Once::new();
+    if cfg!(unix) && error.kind() == ErrorKind::PermissionDenied {
+        WARNED.call_once(|| tracing::warn!(
+            ?path,
+            "could not open a lock file, so writes can time out beside other processes, and takeovers can be late: \
+             let this user read the `.relaybus-*` files beside the database, and write to their folder"
+        ));
+    }
 }
 
 /// The name of the threads on which sqlx runs the stores' connections to this file. The store finds these threads in

@@ -14,7 +14,7 @@ use std::time::{Duration, Instant, SystemTime};
 
 use tokio::task::JoinHandle;
 
-use super::files::{beside, identity, thread_name};
+use super::files::{beside, identity, open_lock_file, thread_name};
 use crate::background::{elapsed_since, instant, spawn_blocking};
 use crate::machine::IS_LINUX;
 
@@ -22,6 +22,8 @@ use crate::machine::IS_LINUX;
 const WRITER_BYTE: u64 = 120;
 /// The offset of the byte in the `-shm` file that a process locks for as long as it has a connection open.
 const CONNECTED_BYTE: u64 = 128;
+/// The bytes in the `-shm` file of which a read transaction locks one while it uses the log.
+const READER_BYTES: [u64; 4] = [124, 125, 126, 127];
 const MARKER_SUFFIX: &str = ".relaybus-pool";
 /// The shortest time between two searches of `/proc` for connections to the file that no store has opened.
 const SEARCH_INTERVAL: Duration = Duration::from_secs(1);
@@ -84,8 +86,7 @@ impl Neighbours {
         let mut marker = self.marker.lock().unwrap_or_else(PoisonError::into_inner);
         if IS_LINUX && marker.is_none() {
             let path: PathBuf = beside(&self.path, MARKER_SUFFIX);
-            let opened = File::options().append(true).create(true).open(path);
-            *marker = opened.ok().filter(|file| file.try_lock_shared().is_ok());
+            *marker = open_lock_file(&path).filter(|file| file.try_lock_shared().is_ok());
         }
     }
 }
@@ -94,6 +95,12 @@ impl Neighbours {
 pub(crate) fn writer(path: &Path) -> Option<(u32, String)> {
     let process: u32 = lock_holders(path, WRITER_BYTE)?.pop()?;
     Some((process, name_in(Path::new(&format!("/proc/{process}")))?))
+}
+
+/// Whether a read transaction that this process can see is using the log. This call blocks.
+pub(crate) fn has_reader(path: &Path) -> bool {
+    let is_locked = |byte| lock_holders(path, byte).is_some_and(|holders| !holders.is_empty());
+    READER_BYTES.into_iter().any(is_locked)
 }
 
 fn is_marked(path: &Path) -> bool {

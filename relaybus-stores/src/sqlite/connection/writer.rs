@@ -42,6 +42,7 @@ type CallResults = Vec<Vec<Outcome>>;
 #[derive(Debug)]
 pub(crate) struct Writer {
     state: Arc<Mutex<State>>,
+    gate: Arc<FairLock>,
     closed: Arc<AtomicBool>,
     database: Database,
 }
@@ -110,12 +111,13 @@ impl Writer {
     ) -> Self {
         let state = State {
             options,
-            gate,
+            gate: Arc::clone(&gate),
             counters,
             connection: None,
         };
         Self {
             state: Arc::new(Mutex::new(state)),
+            gate,
             closed: Arc::default(),
             database,
         }
@@ -129,6 +131,7 @@ impl Writer {
         calls: Vec<Call>,
     ) -> Result<CallResults, sqlx::Error> {
         error::reject_nested_write(&self.database)?;
+        let _place = self.gate.place();
         let mut state = Arc::clone(&self.state).lock_owned().await;
         if self.closed.load(Ordering::Acquire) {
             return Err(sqlx::Error::PoolClosed);

@@ -20,6 +20,8 @@ use std::fs::{File, OpenOptions, TryLockError};
 use std::path::{Path, PathBuf};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
+use crate::sqlite::connection::files::warn_if_denied;
+
 /// A lock file's path is the database's path, this suffix, and the random part of the session's name.
 const SUFFIX: &str = ".relaybus-session-";
 /// The number of hexadecimal digits in the random part at the end of a session's name.
@@ -71,6 +73,7 @@ impl LivenessLocks {
             .write(true)
             .create_new(true)
             .open(&path)
+            .map_err(|error| warn_if_denied(&path, &error))
             .ok()?;
         if file.try_lock().is_err() {
             let _ = std::fs::remove_file(&path);
@@ -128,8 +131,9 @@ impl LivenessLocks {
     /// Tries to lock the session's file, and returns `None` if there is no file to open. The lock is shared and is
     /// released on return, so concurrent checks do not disturb each other.
     fn try_lock_file(&self, owner: &str) -> Option<Result<(), TryLockError>> {
-        let file = self.path_of(owner).and_then(|path| File::open(path).ok());
-        file.map(|file| file.try_lock_shared())
+        let path = self.path_of(owner)?;
+        let file = File::open(&path).map_err(|error| warn_if_denied(&path, &error));
+        Some(file.ok()?.try_lock_shared())
     }
 
     fn lock(&self) -> MutexGuard<'_, HashMap<i64, LivenessLock>> {

@@ -1,0 +1,124 @@
+//! Writers get their turn beside a busy worker. Two stores lock their files separately, as two processes do.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering::SeqCst};
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use relaybus::store::{EventStore, StoreTransaction, TransactionOptions, TurnRequest};
+use relaybus_servers::wait::until;
+use relaybus_stores::SqliteStore;
+use tokio::task::JoinSet;
+
+use crate::kit::{Fixture, LEASE, Worker, at, fresh};
+
+/// A worker with an endless backlog of transactional calls.
+struct BusyWorker {
+    calls: Arc<AtomicU64>,
+    slots: JoinSet<()>,
+}
+
+impl BusyWorker {
+    async fn start(fixture: &Fixture, call: Duration) -> Self {
+        let (calls, mut slots) = (Arc::new(AtomicU64::new(0)), JoinSet::new());
+        for (store, calls) in std::iter::repeat_n((fixture.peer().await, Arc::clone(&calls)), 3) {
+            slots.spawn(async move {
+                loop {
+                    let transaction = store.begin(&TransactionOptions::of_handler()).await;
+                    calls.fetch_add(1, SeqCst);
+                    // sleep: a slow handler, because SQLite polls for the lock in real time.
+                    tokio::time::sleep(call).await;
+                    transaction.unwrap().commit().await.unwrap();
+                }
+            });
+        }
+        Self { calls, slots }
+    }
+
+    /// Starts `write` during a call, and returns for how many calls it waited.
+    async fn calls_during(&mut self, write: impl Future) -> u64 {
+        let earlier = self.calls.load(SeqCst);
+        until("a call", async || self.calls.load(SeqCst) > earlier).await;
+        let first = self.calls.load(SeqCst);
+        write.await;
+        assert!(self.slots.try_join_next().is_none(), "a handler failed");
+        self.calls.load(SeqCst) - first + 1
+    }
+}
+
+/// Publishes in a transaction if `number` is even, and otherwise without one.
+async fn request(store: &SqliteStore, number: u64) {
+    let event = fresh(number, 1, |_| None, at(0));
+    if number % 2 == 1 {
+        store.append_alone(&event).await.unwrap();
+        return;
+    }
+    let mut transaction = store.begin(&TransactionOptions::default()).await.unwrap();
+    store.append(&mut transaction, &event).await.unwrap();
+    transaction.commit().await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn requests_and_lease_renewals_get_their_turn_beside_long_calls() {
+    let beside = async |millis: u64| {
+        let fixture = Fixture::new().await;
+        let mut other = Worker::new(&fixture.store, at(0)).await;
+        let mut worker = BusyWorker::start(&fixture, Duration::from_millis(millis)).await;
+        let mut renewal = TurnRequest::new(at(1));
+        renewal.renew = Some(at(1).after(LEASE));
+        let renew = async {
+            other
+                .store
+                .turn(&mut other.session, &renewal)
+                .await
+                .unwrap()
+        };
+        let waits = [
+            worker.calls_during(renew).await,
+            worker.calls_during(request(&fixture.store, 0)).await,
+            worker.calls_during(request(&fixture.store, 1)).await,
+        ];
+        // The count can include the call that begins after the write.
+        assert!(waits.iter().all(|calls| *calls <= 3), "{waits:?}");
+    };
+    tokio::join!(beside(500), beside(2_000));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn concurrent_requests_share_a_turn_and_do_not_starve_the_worker() {
+    let fixture = Fixture::new().await;
+    let mut worker = BusyWorker::start(&fixture, Duration::from_millis(500)).await;
+    let numbers = AtomicU64::new(0);
+    let next = || request(&fixture.store, numbers.fetch_add(1, SeqCst));
+    // A turn is limited in time, so on an overloaded machine a round can need more of them.
+    until("six requests within two calls", async || {
+        worker.calls_during(join_all((0..6).map(|_| next()))).await <= 3
+    })
+    .await;
+
+    let enough = worker.calls.load(SeqCst) + 4;
+    let client = async || {
+        while worker.calls.load(SeqCst) < enough {
+            next().await;
+        }
+    };
+    let clients = join_all((0..3).map(|_| client()));
+    let ended = tokio::time::timeout(Duration::from_secs(60), clients).await;
+    assert!(ended.is_ok(), "the worker makes no calls");
+    assert!(worker.slots.try_join_next().is_none(), "a handler failed");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_write_that_failed_beside_a_long_transaction_does_not_keep_its_turn() {
+    let fixture = Fixture::new().await;
+    let (peer, options) = (fixture.peer().await, TransactionOptions::default());
+    let long = peer.begin(&options).await.unwrap();
+    let error = fixture.store.begin(&options).await.unwrap_err();
+    assert!(error.to_string().contains("for too long"), "{error}");
+    long.commit().await.unwrap();
+    let open = |name: &str| std::fs::File::open(fixture.folder.path().join(name)).unwrap();
+    let files = ["bus.db.relaybus-queue", "bus.db.relaybus-gate"].map(open);
+    for file in files {
+        until("a free lock file", async || file.try_lock().is_ok()).await;
+    }
+}
