@@ -68,22 +68,22 @@ fn io(store: &SqliteStore, counter: &str) -> usize {
 }
 
 #[tokio::test]
-async fn an_event_costs_four_statements_to_publish_and_to_handle() {
+async fn an_event_costs_five_statements_to_publish_and_to_handle() {
     let (_folder, bus) = bus().await;
     publish(&bus, 1, 1).await;
     bus.drain().await.unwrap();
     SENT.take();
     publish(&bus, EVENTS, 1).await;
-    // Each event takes three round trips with four statements: `BEGIN`; the insert; and a check that the connection's
-    // settings are unchanged, sent together with `COMMIT`.
-    assert_eq!(SENT.take(), (3 * EVENTS, 4 * EVENTS));
+    // Each event takes three round trips with five statements: `BEGIN` with the schema version; the insert; and a check
+    // that the connection's settings are unchanged, sent together with `COMMIT`.
+    assert_eq!(SENT.take(), (3 * EVENTS, 5 * EVENTS));
     bus.drain().await.unwrap();
-    // Handling an event takes two round trips with four statements: `BEGIN`; then the completion, the check of the
-    // connection's settings and `COMMIT` together. One claim covers many events, so the division rounds the claims
-    // away.
+    // Handling an event takes two round trips with five statements: `BEGIN` with the schema version; then the
+    // completion, the check of the connection's settings and `COMMIT` together. One claim covers many events, so the
+    // division rounds the claims away.
     let (calls, statements): (usize, usize) = SENT.take();
     let per_event = (calls / EVENTS, statements / EVENTS);
-    assert_eq!(per_event, (2, 4), "{calls}, {statements}");
+    assert_eq!(per_event, (2, 5), "{calls}, {statements}");
 }
 
 #[cfg(target_os = "linux")]
@@ -225,4 +225,23 @@ async fn a_handler_waits_for_a_slow_process_but_not_forever_for_a_frozen_one() {
     tokio::time::resume();
     let late = crate::background::timeout(Duration::from_secs(60), entering).await;
     assert!(late.is_some(), "the handler still waits");
+}
+
+/// The same wait precedes SQLite's busy timeout beside a long transaction. The times are virtual.
+#[tokio::test(start_paused = true)]
+async fn a_frozen_process_delays_other_writes_by_250_ms_once_and_then_by_20_ms() {
+    use super::connection::fair_lock::{FairLock, Role};
+    use std::sync::Arc;
+    for role in [Role::Foreground, Role::Background] {
+        let folder = tempfile::tempdir().unwrap();
+        let path = folder.path().join("bus.db");
+        let [frozen, gate] =
+            [(); 2].map(|()| FairLock::new(&path, Arc::new(super::Neighbours::new(&path))));
+        let _held = frozen.enter(Role::Handler).await;
+        for millis in [250, 20, 20] {
+            let began = tokio::time::Instant::now();
+            drop(gate.enter(role).await);
+            assert!((millis..=millis + 1).contains(&began.elapsed().as_millis()));
+        }
+    }
 }

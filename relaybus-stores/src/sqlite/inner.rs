@@ -12,6 +12,7 @@ use sqlx::sqlite::{SqliteConnectOptions, SqliteRow};
 use super::connection::call::{Call, Outcome, rows, run};
 use super::connection::fair_lock::{FairLock, Role};
 use super::connection::neighbours::Neighbours;
+use super::connection::statement_cache::StatementCaches;
 use super::connection::transaction_pool::TransactionPool;
 use super::connection::writer::{Counters, Writer};
 use super::encoding::args::Binds;
@@ -43,6 +44,9 @@ pub(super) struct Inner {
     pub(super) watchers: Watchers,
     pub(super) own_commits: Arc<OwnCommits>,
     pub(super) can_watch: bool,
+    /// Whether the file is mounted without its folder.
+    pub(super) is_mounted: bool,
+    pub(super) statement_caches: StatementCaches,
     pub(super) share: Share,
     pub(super) held: Mutex<HeldLeases>,
     pub(super) liveness_locks: LivenessLocks,

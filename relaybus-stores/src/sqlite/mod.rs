@@ -17,6 +17,7 @@
 //! - SQLite has a single write lock, and every open transaction holds it, including that of a transactional
 //!   handler. Keep transactions short.
 //! - The file must be on a local disk, because the write-ahead log needs shared memory.
+//! - In a container, mount the file's folder. If the file is mounted alone, commits can be lost.
 //! - Do not copy the database files from within a process that uses them. Back up with `VACUUM INTO` on a
 //!   [`SqliteStore::reader`].
 //! - An event can be at most 256 MiB.
@@ -187,8 +188,12 @@ impl SqliteStore {
     /// # Cancel safety
     /// Dropping the future does not leak any resources.
     pub async fn reader(&self) -> Result<PoolConnection<sqlx::Sqlite>> {
-        let opened = self.inner.application_readers.acquire().await;
-        opened.map_err(|error| self.inner.error("open a connection", error))
+        let inner: &Inner = &self.inner;
+        let failed = |error| inner.error("open a connection", error);
+        let mut reader = inner.application_readers.acquire().await.map_err(failed)?;
+        let refresh = inner.statement_caches.refresh(&mut reader, &inner.sql);
+        boxed(refresh).await.map_err(failed)?;
+        Ok(reader)
     }
 
     /// Finalizes a schema upgrade, so that older releases of relaybus can no longer start on these tables. The database
@@ -291,6 +296,8 @@ impl SqliteStore {
             transactions: Arc::new(TransactionPool::new(options, &sql)),
             neighbours,
             can_watch: wakeups::can_watch(&path),
+            is_mounted: connection::mount::warn_if_mounted(&path),
+            statement_caches: connection::statement_cache::StatementCaches::default(),
             liveness_locks: LivenessLocks::new(&path),
             path,
             sql,
@@ -532,6 +539,14 @@ impl EventStore for SqliteStore {
         self.inner.transactions.close().await;
         self.inner.readers.close().await;
         self.inner.admin_pool.close().await;
+        if self.inner.is_mounted
+            && let Err(error) = boxed(self.inner.checkpoint()).await
+        {
+            tracing::warn!(
+                error = %relaybus::__private::Escaped(&error),
+                "could not checkpoint the mounted database file, so its latest commits can be lost: mount the folder instead"
+            );
+        }
         Ok(())
     }
 

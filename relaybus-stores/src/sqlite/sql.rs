@@ -36,6 +36,7 @@ statements! {
     Fixed {
         begin;
         begin_batch;
+        begin_with_version;
         bring_forward;
         checked_commit;
         commit;
@@ -52,6 +53,7 @@ statements! {
         is_alive_first = is_alive + first;
         large;
         late;
+        load_schema;
         locate;
         locate_moved;
         look_around;

@@ -15,10 +15,13 @@ mod budgets;
 mod callers;
 #[path = "../shared/clones.rs"]
 mod clones;
+#[cfg(target_os = "linux")]
+mod containers;
 mod contract;
 #[path = "../shared/crashes.rs"]
 mod crashes;
 mod data;
+mod deleted_rows;
 #[path = "../shared/early_ends.rs"]
 mod early_ends;
 mod faults;
@@ -33,6 +36,7 @@ mod lent_connections;
 #[allow(unreachable_pub, reason = "other test programs share this file")]
 #[path = "../postgres/log.rs"]
 mod log;
+mod migrations;
 mod operators;
 mod parked;
 #[path = "../shared/parked_keys.rs"]
@@ -51,6 +55,7 @@ mod steps;
 #[path = "../shared/timer_rules.rs"]
 mod timer_rules;
 mod timers;
+mod turns;
 mod upgrade;
 mod workers;
 mod wrappers;

@@ -100,6 +100,8 @@ pub struct SqliteTransaction {
     /// The connection with its open transaction, which rolls back when dropped. If that rollback fails, the pool closes
     /// the connection.
     transaction: StoreConnection,
+    /// The schema version that the connection's cached statements match.
+    schema_version: Option<i64>,
     state: State,
     commit_guard: CommitGuard,
     path: Arc<PathBuf>,
@@ -146,12 +148,13 @@ impl Inner {
             Role::Foreground
         };
         let mut permit: WritePermit = self.gate.enter(role).await;
-        let transaction = self.transactions.begin().await;
-        let transaction = transaction.map_err(|error| self.error("open a transaction", error))?;
+        let failed = |error| self.error("open a transaction", error);
+        let (transaction, schema_version) = self.transactions.begin().await.map_err(failed)?;
         permit.has_begun();
         self.own_commits.began();
-        Ok(SqliteTransaction {
+        let mut begun = SqliteTransaction {
             transaction,
+            schema_version,
             state: State::Open,
             commit_guard: self.transactions.hooks.began(),
             transactions: Arc::clone(&self.transactions),
@@ -160,7 +163,12 @@ impl Inner {
             watchers: self.watchers.clone(),
             own_commits: Arc::clone(&self.own_commits),
             permit,
-        })
+        };
+        if schema_version.is_none() {
+            let refresh = self.statement_caches.refresh(&mut begun, &self.sql);
+            begun.schema_version = refresh.await.map_err(failed)?;
+        }
+        Ok(begun)
     }
 }
 
@@ -222,7 +230,8 @@ impl SqliteTransaction {
         {
             Ok(Some(outcomes)) => {
                 commit.done();
-                self.transactions.committed(self.transaction, &outcomes);
+                self.transactions
+                    .committed(self.transaction, self.schema_version, &outcomes);
                 drop(self.permit);
                 if is_due {
                     self.watchers.wake();

@@ -20,6 +20,7 @@ use tokio::runtime::Handle;
 use super::call::{Call, Outcome, run};
 use super::hooks::Hooks;
 use super::pool::{self, state_in};
+use super::statement_cache::version_in;
 use crate::lent::Registered;
 use crate::sqlite::encoding::args::Binds;
 use crate::sqlite::sql::Sql;
@@ -34,8 +35,11 @@ pub(crate) struct TransactionPool {
     pub(super) checked_commit: Statement,
     begin: Statement,
     first_state: Arc<OnceLock<String>>,
-    kept: Mutex<Option<(StoreConnection, Handle)>>,
+    kept: Mutex<Option<Kept>>,
 }
+
+/// The previous transaction's connection, the schema version of its cached statements, and its runtime.
+type Kept = (StoreConnection, Option<i64>, Handle);
 
 impl TransactionPool {
     pub(crate) fn new(options: SqliteConnectOptions, sql: &Sql) -> Self {
@@ -45,7 +49,7 @@ impl TransactionPool {
             pool: pool::transactions(options, state, Arc::clone(&first_state), Arc::clone(&hooks)),
             hooks,
             checked_commit: sql.fixed.checked_commit.clone(),
-            begin: sql.fixed.begin.clone(),
+            begin: sql.fixed.begin_with_version.clone(),
             first_state,
             kept: Mutex::default(),
         }
@@ -53,25 +57,32 @@ impl TransactionPool {
 
     /// Begins a transaction with `BEGIN IMMEDIATE`. It reuses the previous transaction's connection if that was kept,
     /// because its page cache is warm, and otherwise takes one from the pool.
-    pub(super) async fn begin(&self) -> sqlx::Result<StoreConnection> {
-        let Some((mut kept, _)) = self.kept().take() else {
+    ///
+    /// Also returns the schema version if the connection's cached statements are known to match it.
+    pub(super) async fn begin(&self) -> sqlx::Result<(StoreConnection, Option<i64>)> {
+        let Some((mut kept, version, _)) = self.kept().take() else {
             let begun = self.pool.begin_with("BEGIN IMMEDIATE").await?;
-            return Ok(Registered::new(begun, Deref::deref));
+            return Ok((Registered::new(begun, Deref::deref), None));
         };
-        run(&mut kept, Call::new(&self.begin, Binds::default())).await?;
-        Ok(kept)
+        let outcomes = run(&mut kept, Call::new(&self.begin, Binds::default())).await?;
+        Ok((kept, version.filter(|_| version == version_in(&outcomes))))
     }
 
     /// Keeps a connection for the next transaction, unless application code has changed its settings. `outcomes` are
     /// the results of the SQL script that committed, and include a fingerprint of those settings.
-    pub(super) fn committed(&self, connection: StoreConnection, outcomes: &[Outcome]) {
+    pub(super) fn committed(
+        &self,
+        connection: StoreConnection,
+        version: Option<i64>,
+        outcomes: &[Outcome],
+    ) {
         let is_reusable: bool = connection.is_in_transaction()
             && state_in(outcomes).is_some_and(|state| self.first_state.get() == Some(&state));
         let mut kept = self.kept();
         if is_reusable && !self.pool.is_closed() {
             *kept = Handle::try_current()
                 .ok()
-                .map(|runtime| (connection, runtime));
+                .map(|runtime| (connection, version, runtime));
         }
     }
 
@@ -85,14 +96,14 @@ impl TransactionPool {
     /// Gives the pool back the connection that was kept for the next transaction. sqlx spawns a task to return a
     /// connection, and panics outside a Tokio runtime, so this function enters a runtime first.
     fn return_kept(&self) {
-        if let Some((connection, runtime)) = self.kept().take() {
+        if let Some((connection, _, runtime)) = self.kept().take() {
             let runtime: Handle = Handle::try_current().unwrap_or(runtime);
             let _entered = runtime.enter();
             drop(connection);
         }
     }
 
-    fn kept(&self) -> MutexGuard<'_, Option<(StoreConnection, Handle)>> {
+    fn kept(&self) -> MutexGuard<'_, Option<Kept>> {
         self.kept.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -81,5 +81,12 @@ SELECT concat_ws(',', (SELECT count(*) FROM sqlite_temp_schema), (SELECT count(*
 FROM pragma_query_only, pragma_locking_mode, pragma_busy_timeout, pragma_synchronous, pragma_foreign_keys, pragma_recursive_triggers,
   pragma_ignore_check_constraints, pragma_writable_schema;
 
+-- name: begin_with_version
+BEGIN IMMEDIATE; PRAGMA schema_version;
+
+-- name: load_schema
+-- A connection notices a new schema only when it reads a table. Until then, it prepares statements for the old one.
+PRAGMA schema_version; SELECT 1 FROM sqlite_schema WHERE 0;
+
 -- name: table_with_foreign_key
 SELECT s.name FROM sqlite_schema s, pragma_foreign_key_list(s.name) WHERE s.type = 'table' LIMIT 1;
