@@ -98,6 +98,7 @@ use crate::delegate::delegate;
 use crate::optional_steps::Goal;
 use crate::precompile::{boxed, outlined, precompile};
 use connection::commit;
+use connection::stale::close_idle;
 use inner::Inner;
 use options::Source;
 
@@ -123,7 +124,8 @@ impl PostgresStore {
 
     /// Returns a builder for a store that opens its transactions on the application's connection pool.
     ///
-    /// The store never closes this pool, and never changes its settings or the session state of its connections.
+    /// The store never closes this pool, and never changes its settings or the session state of its connections. It
+    /// closes idle connections that have become read-only, or whose cached statements a migration has made stale.
     /// A handler's connection returns to it after each transaction, unless you enable
     /// [`chain_transactions`](PostgresStoreBuilder::chain_transactions).
     /// For its internal statements and for publishing without a transaction, the store opens separate connections
@@ -287,8 +289,12 @@ impl EventStore for PostgresStore {
     }
 
     fn fault_in(&self, error: &(dyn std::error::Error + 'static)) -> Option<StoreFault> {
-        let code: String = error::sqlstate_of_cause(error)?;
-        self.inner.link.read_only.fault_of(&code)
+        let (link, code) = (&self.inner.link, error::sqlstate_of_cause(error));
+        let close: fn(&PgPool) = |pool| close_idle!(pool);
+        let stale = link
+            .stale
+            .fault_of(code.as_deref(), error, self.pool(), close);
+        stale.or_else(|| link.read_only.fault_of(&code?))
     }
 
     async fn setup(&self) -> Result<()> {

@@ -104,6 +104,10 @@ impl PgClientPool for Pool<AsyncPgConnection> {
         self.status().max_size.try_into().unwrap_or(u32::MAX)
     }
 
+    fn __close_idle(&self) {
+        drop(self.retain(|_, _| false));
+    }
+
     async fn begin_transaction(&self, modes: &str, settings: &str) -> ClientResult<Open> {
         let connection = get_from(|| self.status().available > 0, || self.get())
             .await

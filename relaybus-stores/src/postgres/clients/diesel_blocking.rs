@@ -14,7 +14,7 @@ use tokio::runtime::{Handle, RuntimeFlavor};
 use super::diesel_query::{Sql, answer, depth, failed, require_outermost, unfinished};
 use super::diesel_sqlstate::sqlstate;
 use super::pool::{ClientResult, PgClientPool};
-use crate::background::blocking;
+use crate::background::{blocking, detach};
 use crate::postgres::{PgAnswer, PgClientError, PgColumn, PgHandle, PgValue, PostgreSql};
 
 type Pooled = PooledConnection<ConnectionManager<PgConnection>>;
@@ -142,6 +142,16 @@ impl PgClientPool for Pool<ConnectionManager<PgConnection>> {
 
     fn __acquire_timeout(&self) -> Option<std::time::Duration> {
         Some(self.connection_timeout())
+    }
+
+    fn __close_idle(&self) {
+        let pool: Self = self.clone();
+        let close = move || {
+            for mut idle in (0..pool.state().idle_connections).map_while(|_| pool.try_get()) {
+                Manager::transaction_manager_status_mut(&mut *idle).set_in_error();
+            }
+        };
+        detach(async move { blocking(close).await.unwrap_or_default() });
     }
 
     async fn begin_transaction(

@@ -50,6 +50,14 @@ pub trait PgClientPool: Clone + Send + Sync + 'static {
         None
     }
 
+    /// Not public API. Closes the idle connections without blocking, because their cached statements may be stale.
+    #[doc(hidden)]
+    fn __close_idle(&self) {}
+
+    /// Not public API. Closes the connection of an empty transaction for the same reason, if the client allows that.
+    #[doc(hidden)]
+    fn __close(_transaction: Self::Transaction) {}
+
     /// Begins a transaction as `BEGIN {modes}; {settings}` would. `modes` is empty or an `ISOLATION LEVEL` clause, and
     /// `settings` are `SET LOCAL` statements.
     fn begin_transaction(

@@ -15,6 +15,7 @@ use super::client::{
 };
 use super::{execute, is_postgres, query_all, sqlstate};
 use crate::postgres::clients::pool::{ClientResult, PgClientPool};
+use crate::postgres::connection::stale::close_idle;
 use crate::postgres::encoding::args::Time;
 use crate::postgres::{PgAnswer, PgClientError, PgColumn, PgValue, PostgreSql};
 
@@ -120,6 +121,12 @@ impl PgClientPool for DatabaseConnection {
     fn __acquire_timeout(&self) -> Option<std::time::Duration> {
         let pool = is_postgres(self).then(|| self.get_postgres_connection_pool());
         pool.map(|pool| pool.options().get_acquire_timeout())
+    }
+
+    fn __close_idle(&self) {
+        if is_postgres(self) {
+            close_idle!(self.get_postgres_connection_pool());
+        }
     }
 
     async fn begin_transaction(

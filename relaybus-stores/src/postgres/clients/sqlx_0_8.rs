@@ -22,6 +22,7 @@ use sqlx_postgres_0_8::{
 use super::pool::{BEGIN_TIMEOUT, ClientResult, PgClientPool, unanswered};
 use crate::background::{detach, timeout};
 use crate::postgres::connection::checkout::Checkout;
+use crate::postgres::connection::stale::close_idle;
 use crate::postgres::encoding::args::Time;
 use crate::postgres::{PgAnswer, PgClientError, PgColumn, PgHandle, PgValue, PostgreSql};
 
@@ -118,10 +119,14 @@ fn failed(error: Error) -> PgClientError {
 }
 
 /// A connection with an open transaction. Unlike sqlx's `Transaction`, it frees its place in the pool if it is silent.
-pub struct Open(PoolConnection<Postgres>);
+/// The flag makes a drop close the connection.
+pub struct Open(PoolConnection<Postgres>, bool);
 
 impl Drop for Open {
     fn drop(&mut self) {
+        if self.1 {
+            return self.0.close_on_drop();
+        }
         Manager::start_rollback(&mut self.0);
         let returning = Box::pin(self.0.return_to_pool());
         detach(async move {
@@ -150,6 +155,15 @@ impl PgClientPool for PgPool {
         self.options().get_max_connections()
     }
 
+    fn __close_idle(&self) {
+        close_idle!(self);
+    }
+
+    fn __close(mut open: Open) {
+        open.1 = true;
+        drop(open);
+    }
+
     async fn begin_transaction(&self, modes: &str, settings: &str) -> ClientResult<Open> {
         let connection = self.acquire().await.map_err(failed)?;
         let mut connection = Checkout::new(connection, |connection| drop(connection.detach()));
@@ -161,7 +175,7 @@ impl PgClientPool for PgPool {
             .await
             .ok_or_else(unanswered)?
             .map_err(failed)?;
-        Ok(Open(connection.release()))
+        Ok(Open(connection.release(), false))
     }
 
     async fn execute_batch(open: &mut Open, statements: &str) -> ClientResult<()> {

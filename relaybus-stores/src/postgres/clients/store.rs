@@ -18,6 +18,7 @@ use crate::postgres::connection::commit::{Commits, may_complete};
 use crate::postgres::connection::handle::RunError;
 use crate::postgres::connection::shares::PoolQuotas;
 use crate::postgres::encoding::decode::each_row;
+use crate::postgres::error::sqlstate_of_cause;
 use crate::postgres::schema::name::CURRENT_SCHEMA;
 use crate::postgres::settle::complete::complete_and_commit;
 use crate::postgres::{PgClient, PgColumn, PgValue, PostgreSql, PostgresSession, PostgresStore};
@@ -150,10 +151,12 @@ impl<P: PgClientPool> EventStore for ClientStore<P> {
     }
 
     fn fault_in(&self, error: &(dyn Error + 'static)) -> Option<StoreFault> {
-        match P::sqlstate(error) {
-            Some(code) => self.store.inner.link.read_only.fault_of(&code),
-            None => self.store.fault_in(error),
-        }
+        let link = &self.store.inner.link;
+        let code: Option<String> = P::sqlstate(error).or_else(|| sqlstate_of_cause(error));
+        let stale = link
+            .stale
+            .fault_of(code.as_deref(), error, &self.pool, P::__close_idle);
+        stale.or_else(|| link.read_only.fault_of(&code?))
     }
 
     async fn setup(&self) -> Result<()> {

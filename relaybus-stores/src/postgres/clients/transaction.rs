@@ -112,6 +112,9 @@ impl<P: PgClientPool> Commits for ClientTransaction<P> {
     }
 
     async fn release(self, _is_usable: bool) {
+        if self.state.has_missed_replacement() {
+            return P::__close(self.open.into_inner());
+        }
         let (watchdog, origin) = self.state.watchdog();
         drop(self.state.flags);
         watchdog

@@ -139,6 +139,12 @@ impl CommitState {
         (Arc::clone(&self.link.watchdog), self.flags.origin)
     }
 
+    /// Whether the store has replaced the pool's idle connections while this transaction was open. See `stale`.
+    pub(crate) fn has_missed_replacement(&self) -> bool {
+        let age: Option<Duration> = self.flags.origin.since.map(elapsed_since);
+        age.is_some_and(|age| self.link.stale.has_replaced(age))
+    }
+
     /// Implements [`StoreTransaction::__until_lost`]. A short timeout would always expire first.
     pub(crate) fn until_lost(&self) -> Option<BoxFuture<'static, Error>> {
         let flags = &self.flags;

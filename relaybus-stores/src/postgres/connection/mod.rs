@@ -47,6 +47,7 @@ pub(super) mod shares;
 pub(super) mod silence;
 pub(super) mod spare;
 pub(super) mod sqlx_internals;
+pub(super) mod stale;
 pub(super) mod timeline;
 mod tls;
 pub(super) mod transaction;

@@ -54,7 +54,7 @@ pub(crate) struct Lab<C: Client> {
     pub(crate) hook_calls: HookCalls,
     store: PostgresStoreBuilder,
     _database: TestDatabase,
-    _pooler: Option<(Pooler, Folder)>,
+    pub(crate) pooler: Option<(Pooler, Folder)>,
 }
 
 pub(crate) fn server_url() -> String {
@@ -98,7 +98,7 @@ impl<C: Client> Lab<C> {
                 true => (postgres::install_pooler().unwrap(), C::POOLER_SETTINGS),
                 false => (
                     pgbouncer::with_prepared_statements(folder.path()).unwrap(),
-                    "max_prepared_statements = 200",
+                    "max_prepared_statements = 200\nadmin_users = postgres",
                 ),
             };
             let pooler =
@@ -134,7 +134,7 @@ impl<C: Client> Lab<C> {
             proxy,
             url,
             _database: database,
-            _pooler: pooler,
+            pooler,
         };
         lab.execute(&format!("{EFFECTS}; {COMPLETIONS}")).await;
         lab

@@ -9,6 +9,7 @@
 )]
 
 mod atomicity;
+mod cached;
 mod crash;
 mod guest;
 mod handlers;
@@ -17,6 +18,7 @@ mod lab;
 #[path = "../../../../relaybus-stores/tests/postgres/log.rs"]
 mod log;
 mod login;
+mod migrations;
 mod misuse;
 mod publishing;
 mod silence;
