@@ -49,6 +49,7 @@ mod light_claims;
 #[cfg(unix)]
 mod listen_url;
 mod liveness_locks;
+mod locked_rows;
 mod log;
 mod login;
 mod lost_responses;

@@ -71,6 +71,12 @@ fn lock_holder(row: &PgRow, now: Timestamp) -> sqlx::Result<(Waiters, DatabasePr
             &what,
             "Workers and publishers cannot continue, and workers can appear to be gone.",
         )
+    } else if let Some(table) = row.try_get("workers_table")? {
+        (
+            Waiters::Workers,
+            &format!("a row of table {}", printable(table)),
+            "A worker that waits for it handles no other deliveries, and can appear to be gone.",
+        )
     } else if row.try_get("holds_key")? {
         (
             Waiters::Publishers,

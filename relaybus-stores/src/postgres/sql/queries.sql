@@ -276,12 +276,13 @@ WITH RECURSIVE locks AS MATERIALIZED (
 ), holders AS (
   SELECT c.blocker, count(*) AS waiting, min(w.since) AS since, min(w.relation::regclass::text) AS relation,
     coalesce(bool_or(w.locktype = 'relation' AND w.relation IN (to_regclass('{events}'), to_regclass('{deliveries}'), to_regclass('{sessions}'))), false) AS stops_workers,
+    min(w.relation::regclass::text) FILTER (WHERE w.relation IN (to_regclass('{deliveries}'), to_regclass('{sessions}'))) AS workers_table,
     bool_or(w.locktype = 'advisory') AS holds_key
   FROM chains c JOIN waits w ON w.pid = c.pid WHERE c.blocker NOT IN (SELECT pid FROM waits) GROUP BY c.blocker
 )
 SELECT h.*, a.usename::text AS role, nullif(a.application_name, '') AS application, NULL::text AS database
 FROM holders h LEFT JOIN pg_stat_activity a ON a.pid = h.blocker
-WHERE coalesce(a.xact_start < now() - interval '2 seconds', true) ORDER BY h.stops_workers DESC, h.waiting DESC, h.blocker LIMIT 3
+WHERE coalesce(a.xact_start < now() - interval '2 seconds', true) ORDER BY h.stops_workers DESC, h.workers_table IS NULL, h.waiting DESC, h.blocker LIMIT 3
 
 -- name: all_pauses
 SELECT h.name AS handler, p.name AS key, p.since, p.actor, p.reason FROM {pauses} p JOIN {handlers} h ON h.id = p.handler
