@@ -180,7 +180,7 @@ pub(super) fn coded_error(what: &str, code: &str, error: BoxError) -> Error {
             error,
         ),
         "42P01" | "3F000" | "42703" => fatal(
-            "because the store's tables are missing or have a different schema version: call `setup` first, or let `start` do it",
+            "because the store's tables are missing or have a different schema version: call `setup` first, or let `start` do it; if `setup` fails too, as on a copy that lacks some tables, run the SQL that `relaybus setup --print` prints",
             error,
         ),
         "42501" if what == COMPLETING => fatal(

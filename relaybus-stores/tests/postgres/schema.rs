@@ -558,3 +558,46 @@ async fn tables_with_an_empty_meta_table_are_not_reported_as_missing() {
     desk.store.setup().await.unwrap();
     desk.store.verify().await.unwrap();
 }
+
+#[tokio::test]
+async fn the_error_for_a_copy_without_some_tables_names_the_script_that_restores_them() {
+    let (schema, mut connection) = (Schema::new(), connect().await);
+    let (name, open) = (&schema.name, || schema.builder().build().unwrap());
+    open().complete_setup().await.unwrap();
+    let tables = format!("DROP TABLE {name}.relaybus_events, {name}.relaybus_deliveries CASCADE");
+    run(&mut connection, tables).await;
+    for result in [
+        open().setup().await,
+        open().complete_setup().await,
+        open().verify().await,
+    ] {
+        let error: String = result.unwrap_err().to_string();
+        assert!(error.contains("`relaybus setup --print`"), "{error}");
+    }
+    run(&mut connection, schema.builder().schema_sql().unwrap()).await;
+    let store: PostgresStore = open();
+    store.setup().await.unwrap();
+    works(&store, "e").await;
+}
+
+#[tokio::test]
+async fn tables_that_were_copied_from_sqlite_are_rejected_with_advice() {
+    let (schema, mut connection) = (Schema::new(), connect().await);
+    let name: &str = &schema.name;
+    let copy = format!(
+        "CREATE SCHEMA {name}; CREATE TABLE {name}.relaybus_meta (name text PRIMARY KEY, value text); \
+         INSERT INTO {name}.relaybus_meta VALUES ('schema_version', '3'), ('revision', '5')"
+    );
+    run(&mut connection, copy).await;
+    let store: PostgresStore = schema.builder().build().unwrap();
+    for result in [store.setup().await, store.verify().await] {
+        let error: String = result.unwrap_err().to_string();
+        assert!(error.contains("another store's layout"), "{error}");
+    }
+    store.close().await.unwrap();
+    // Following the advice works.
+    run(&mut connection, format!("DROP TABLE {name}.relaybus_meta")).await;
+    let store: PostgresStore = schema.builder().build().unwrap();
+    store.setup().await.unwrap();
+    works(&store, "e").await;
+}

@@ -215,7 +215,13 @@ impl Inner {
         let rows = self
             .fetch(what, &self.sql.settings, Binds::default())
             .await?;
-        each_row(what, &rows, |row| Ok((row.try_get(0)?, row.try_get(1)?)))
+        // The SQLite store keeps these values as text.
+        each_row(what, &rows, |row| Ok((row.try_get(0)?, row.try_get(1)?))).map_err(|_| {
+            Error::configuration(format!(
+                "{} have another store's layout, as after a copy from SQLite: let the old store handle its remaining events, then drop these tables or choose another `schema` or `table_prefix`",
+                self.tables()
+            ))
+        })
     }
 
     async fn has_history(&self) -> Result<bool> {
