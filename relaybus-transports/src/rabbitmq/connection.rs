@@ -64,14 +64,30 @@ impl Endpoint {
         !matches!(&self.url, Url::Fixed(list) if urls_in(list).len() == 1)
     }
 
-    /// Returns the URL for this connection attempt, and how many times the whole URL list has been tried.
-    async fn url_for(&self, attempt: usize) -> Result<(String, usize)> {
-        let list: String = match &self.url {
-            Url::Fixed(list) => list.clone(),
+    /// Returns the endpoint with the application's current URL, if that has another token than `link`.
+    pub(super) async fn renewed(&self, link: &Link) -> Result<Self> {
+        let list: String = self.urls().await?;
+        for url in urls_in(&list) {
+            if self.parse(url)?.authority.userinfo.password == link.token {
+                return Err(unavailable("the URL still has the expired token"));
+            }
+        }
+        let (url, tls) = (Url::Fixed(list), self.tls.clone());
+        Ok(Self { url, tls })
+    }
+
+    async fn urls(&self) -> Result<String> {
+        match &self.url {
+            Url::Fixed(list) => Ok(list.clone()),
             Url::Asked(find) => ask(find.as_ref())
                 .await
-                .map_err(|error| unavailable(format!("cannot get the RabbitMQ URL ({error})")))?,
-        };
+                .map_err(|error| unavailable(format!("cannot get the RabbitMQ URL ({error})"))),
+        }
+    }
+
+    /// Returns the URL for this connection attempt, and how many times the whole URL list has been tried.
+    async fn url_for(&self, attempt: usize) -> Result<(String, usize)> {
+        let list: String = self.urls().await?;
         let urls: Vec<&str> = urls_in(&list);
         Ok((urls[attempt % urls.len()].to_owned(), attempt / urls.len()))
     }
@@ -142,6 +158,8 @@ async fn ask(find: &FindUrl) -> Result<String, BoxError> {
 pub(super) struct Link {
     connection: Connection,
     socket: Socket,
+    /// The password of the login, which may be an access token.
+    token: String,
     /// The queues whose declaration the broker has rejected on this connection.
     pub(super) undeclarable: Mutex<BTreeSet<ShortString>>,
 }
@@ -229,10 +247,12 @@ impl Link {
         };
         let properties = ConnectionProperties::default().with_connection_name(name.into());
         let runtime = lapin::runtime::default_runtime()?;
+        let token: String = uri.authority.userinfo.password.clone();
         let connection = Connection::connector(uri, runtime, hand_over, properties).await?;
         Ok(Self {
             connection,
             socket,
+            token,
             undeclarable: Mutex::default(),
         })
     }

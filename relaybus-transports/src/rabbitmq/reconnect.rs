@@ -10,7 +10,7 @@ use relaybus::__private::Escaped;
 use relaybus::{Error, Result};
 use tokio_util::sync::CancellationToken;
 
-use super::connection::Link;
+use super::connection::{Endpoint, Link};
 use super::error::unavailable;
 use super::options::RabbitMqOptions;
 use crate::shared::background::{pause, within};
@@ -32,6 +32,11 @@ pub(super) trait Duty: Send + Sync + 'static {
     /// Caps the delay between connection attempts.
     fn max_wait(&self) -> Duration {
         Duration::MAX
+    }
+
+    /// Takes the endpoint with the new token for which the previous connection was closed.
+    fn take_renewed(&self) -> Option<Endpoint> {
+        None
     }
 }
 
@@ -132,8 +137,10 @@ async fn open<D: Duty>(
         limit
     };
     let number: usize = std::mem::replace(attempt, attempt.wrapping_add(1));
+    let renewed: Option<Endpoint> = duty.take_renewed();
+    let endpoint: &Endpoint = renewed.as_ref().unwrap_or(&options.endpoint);
     let opening = async {
-        duty.prepare(Link::open(&options.endpoint, number, &name, per_node).await?)
+        duty.prepare(Link::open(endpoint, number, &name, per_node).await?)
             .await
     };
     within(limit, Box::pin(opening))

@@ -3,16 +3,20 @@
 use std::io::Write;
 use std::panic::AssertUnwindSafe;
 use std::process::{Command, Stdio};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering::SeqCst};
 use std::time::UNIX_EPOCH;
 
 use base64::prelude::{BASE64_URL_SAFE_NO_PAD as BASE64, Engine};
 use futures_util::FutureExt;
+use relaybus::BoxError;
 use relaybus::transport::Transport;
 use relaybus_servers::Folder;
 use relaybus_servers::rabbitmq::RabbitMq;
 use relaybus_servers::wait::Wait;
 use relaybus_testing::transport_suite::kit::{Listener, send, send_all};
 use relaybus_transports::rabbitmq::{RabbitMqOptions, RabbitMqTransport};
+use tokio::sync::{Semaphore, SemaphorePermit};
 
 use crate::logs::Logs;
 use crate::receiving::backlog;
@@ -22,6 +26,14 @@ use crate::rig::*;
 struct Issuer {
     broker: RabbitMq,
     keys: Folder,
+}
+
+/// What the application's function returns while it has no new token.
+#[derive(Clone, Copy)]
+enum Outage {
+    Error,
+    /// The expired token, in a list of nodes that changes with each call.
+    OldToken,
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -37,6 +49,8 @@ async fn the_transport_continues_with_a_new_token() {
         a_forbidden_key_keeps_the_connection(&issuer).boxed_local(),
         an_irreplaceable_connection_is_kept(&issuer, false).boxed_local(),
         an_irreplaceable_connection_is_kept(&issuer, true).boxed_local(),
+        a_consumer_waits_for_a_new_token(&issuer, Outage::Error).boxed_local(),
+        a_consumer_waits_for_a_new_token(&issuer, Outage::OldToken).boxed_local(),
     ];
     let scenarios = scenarios.map(|scenario| AssertUnwindSafe(scenario).catch_unwind());
     let results = futures_util::future::join_all(scenarios).await;
@@ -157,6 +171,37 @@ async fn an_irreplaceable_connection_is_kept(issuer: &Issuer, has_fixed_url: boo
     heard.until(1).await;
 }
 
+async fn a_consumer_waits_for_a_new_token(issuer: &Issuer, outage: Outage) {
+    let (rig, heard) = issuer.rig();
+    let (calls, tokens) = (Arc::new(AtomicUsize::new(0)), Arc::new(Semaphore::new(0)));
+    let (counted, issued) = (calls.clone(), tokens.clone());
+    let renew = move |[old, new]: &[String; 2]| {
+        let call = counted.fetch_add(1, SeqCst);
+        match (issued.try_acquire().map(SemaphorePermit::forget), outage) {
+            (Ok(()), _) => Ok(new.clone()),
+            (_, Outage::Error) => Err("the issuer is down".into()),
+            (_, Outage::OldToken) => Ok(vec![old.as_str(); call + 2].join(",")),
+        }
+    };
+    let redeclaring = |options: RabbitMqOptions, _: &str| options.redeclare_interval(SOON * 4);
+    let transport = issuer.expired_with(&rig, &heard, redeclaring, renew).await;
+    let connections = rig.proxy.accepted();
+    until("the issuer is asked again", async || calls.load(SeqCst) > 3).await;
+    assert!(transport.is_ready());
+    send_as_guest(&rig).await;
+    heard.until(1).await;
+    assert_eq!(rig.proxy.accepted(), connections);
+
+    // One token is enough, even if the issuer then fails again.
+    tokens.add_permits(1);
+    until("replaced", async || {
+        rig.proxy.accepted() > connections && transport.is_ready()
+    })
+    .await;
+    deliver(&connected(rig.options_at(&rig.direct)).await, &events(2)).await;
+    heard.until(2).await;
+}
+
 impl Issuer {
     fn start() -> Self {
         Logs::capture();
@@ -186,12 +231,27 @@ impl Issuer {
         heard: &Listener,
         adjust: impl Fn(RabbitMqOptions, &str) -> RabbitMqOptions,
     ) -> RabbitMqTransport {
+        let renew = |[_, new]: &[String; 2]| Ok(new.clone());
+        self.expired_with(rig, heard, adjust, renew).await
+    }
+
+    /// After the expiry, the transport gets its URL from `renew`, whose arguments have the old token and a new one.
+    async fn expired_with(
+        &self,
+        rig: &Rig,
+        heard: &Listener,
+        adjust: impl Fn(RabbitMqOptions, &str) -> RabbitMqOptions,
+        renew: impl Fn(&[String; 2]) -> Result<String, BoxError> + Clone + Send + Sync + 'static,
+    ) -> RabbitMqTransport {
         let mut lifetime = 8;
         loop {
             let expiry = now() + lifetime;
             let urls = [expiry, expiry + NEVER.as_secs()].map(|expiry| self.url(rig, expiry));
-            let first = urls[0].clone();
-            let url = move || std::future::ready(Ok(urls[usize::from(now() >= expiry)].clone()));
+            let (first, renew) = (urls[0].clone(), renew.clone());
+            let url = move || match now() < expiry {
+                true => std::future::ready(Ok(urls[0].clone())),
+                false => std::future::ready(renew(&urls)),
+            };
             let options = rig.configure(RabbitMqTransport::builder_with(url));
             let transport = adjust(options.redeclare_interval(NEVER), &first)
                 .build()
