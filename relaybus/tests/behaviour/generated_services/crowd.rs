@@ -29,9 +29,25 @@ impl Crowd {
     pub(super) fn draw(rng: &mut Rng) -> Self {
         let slots = [1, 2, 3, rng.usize(4..10), 10, 10, rng.usize(11..=50)];
         let slots = pick(rng, slots);
+        let service = Self::service(slots, [200, 1_000, 3_000, 10_000, 30_000, 60_000], rng);
+        Self::with_traffic(service, rng)
+    }
+
+    /// Generates a crowd from the wider ranges, with quiet handlers. Shorter calls limit the number of polls and quiet events.
+    pub(super) fn draw_wide(rng: &mut Rng) -> Self {
+        let slots = [1, 2, rng.usize(3..10), 10];
+        let slots = pick(rng, slots);
+        let mut service = Self::service(slots, [200, 400, 1_000, 2_000], rng);
+        service.widen(rng);
+        service.slots = slots;
+        service.draw_quiet(rng);
+        Self::with_traffic(service, rng)
+    }
+
+    fn service<const N: usize>(slots: usize, longest_millis: [u64; N], rng: &mut Rng) -> Service {
         let backlogs = [rng.usize(1..=slots), slots, slots + rng.usize(1..=8)];
         let backlogs = pick(rng, backlogs);
-        let longest = pick(rng, [200, 1_000, 3_000, 10_000, 30_000, 60_000]);
+        let longest = pick(rng, longest_millis);
         let streams = BACKLOG_STREAMS + rng.usize(1..=3);
         let mut consumers = Vec::new();
         for index in 0..backlogs {
@@ -43,7 +59,7 @@ impl Crowd {
             let call = 10.0 * (longest.min(15_000) as f64 * 0.4).powf(rng.f64());
             consumers.push(consumer(rng, stream, call as u64));
         }
-        let service = Service {
+        Service {
             slots,
             run_length: RUN_LENGTH,
             poll: secs(1),
@@ -52,12 +68,13 @@ impl Crowd {
             load: pick(rng, [0.2, 0.5, 0.5]),
             streams: (0..streams).map(|_| Stream::draw(rng)).collect(),
             consumers,
-        };
-        Self::with_traffic(service, rng)
+            quiet: 0,
+        }
     }
 
     fn with_traffic(mut service: Service, rng: &mut Rng) -> Self {
-        let share = service.slots as f64 / service.consumers.len() as f64;
+        let busy = service.consumers.len() - service.quiet;
+        let share = service.slots as f64 / busy as f64;
         let run = |one: &Consumer| match service.streams[one.stream].keys {
             Some(..=100) => one.call * RUN_LENGTH.max(one.batch()) as u32,
             _ => one.call * one.batch() as u32,
@@ -65,7 +82,7 @@ impl Crowd {
         let longest = service.consumers.iter().map(run).max().unwrap();
         let round = longest.div_f64(share.min(1.0)).max(service.poll);
         let seconds = (round * ROUNDS).as_secs_f64();
-        for one in &service.consumers {
+        for one in &service.consumers[..busy] {
             let occupies = (one.call + service.overhead(one) + ms(10)).as_secs_f64();
             let stream = &mut service.streams[one.stream];
             let share = share.min(stream.keys.map_or(share, f64::from));

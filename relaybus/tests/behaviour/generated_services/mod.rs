@@ -8,13 +8,17 @@
 //! | While work has waited for two polls, at most a fifth of the slots are idle, or one slot if that is more. | After another handler's burst, more slots can stay free for up to three polls, so that long calls do not block its next burst. The bound holds on average over ten polls. A batch uses one slot, however many are idle. |
 //! | Once the runs that held every slot have ended, a quick handler beside any backlog starts within two polls. | A slow handler that holds no slot may take the last one. The quick handler then waits for the next run to end. The tests allow that for fewer than one event in ten. |
 //! | Beside any backlogs, a handler that needs at most half of an equal share of the slots does not fall ever further behind, and the backlogs keep advancing. | It can wait for runs to end. |
+//! | Beside [quiet] handlers, a worker completes at least half of the ideal worker's calls. | |
+//! | It makes at most 2.5 claims per call, apart from its polls. | |
 //!
 //! `RELAYBUS_SERVICE_SEEDS=500` runs more seeds, and `RELAYBUS_SERVICE_SEED=7` runs one.
 
 mod crowd;
 mod oracle;
 mod price;
+mod quiet;
 mod service;
+mod throughput;
 mod worker;
 
 use std::ops::Range;
@@ -24,6 +28,7 @@ use fastrand::Rng;
 
 use self::crowd::Crowd;
 use self::service::{Delivery, Service};
+use self::throughput::Throughput;
 use self::worker::Call;
 
 const SEEDS: u64 = 6;
@@ -41,7 +46,7 @@ fn a_service_with_enough_slots_keeps_up_with_its_traffic_and_few_slots_stay_idle
             overtaken.extend(late.first().map(|_| seed));
             violations.extend(late.into_iter().filter_map(|one| run.unexplained_wait(one)));
         }
-        failures.extend(run.report(seed, &violations));
+        failures.extend(run.service.report(seed, &violations));
     }
     let summary = format!(
         "{} of {fitting} services needed the exception: {overtaken:?}",
@@ -60,7 +65,7 @@ fn a_lightly_loaded_handler_starts_within_two_polls_in_an_overloaded_service() {
         let run = Run::of(Service::draw_with_bystander(&mut rng), &mut rng);
         let mut violations = run.price();
         violations.extend(run.late_bystander());
-        failures.extend(run.report(seed, &violations));
+        failures.extend(run.service.report(seed, &violations));
     }
     assert!(failures.is_empty(), "{}", failures.join("\n"));
 }
@@ -81,6 +86,33 @@ fn light_handlers_keep_up_and_backlogs_advance_in_a_crowd() {
                 .iter()
                 .map(|one| format!("{name}: {one}")),
         );
+    }
+    assert!(failures.is_empty(), "{}", failures.join("\n"));
+}
+
+#[test]
+fn quiet_handlers_cost_a_service_few_calls_and_few_claims() {
+    let mut failures = Vec::new();
+    // In seed 24, store calls last almost as long as the poll interval.
+    for seed in seeds().chain([24]) {
+        let mut rng = Rng::with_seed(seed);
+        let service = Service::draw_wide(&mut rng);
+        let end = Duration::from_secs_f64(service.seconds());
+        let violations = Throughput::of(&service, &service.traffic(&mut rng), end).violations();
+        failures.extend(service.report(seed, &violations));
+    }
+    assert!(failures.is_empty(), "{}", failures.join("\n"));
+}
+
+#[test]
+fn quiet_handlers_keep_up_in_a_crowd_and_cost_it_few_calls_and_few_claims() {
+    let mut failures = Vec::new();
+    // Seed 100 has one slot and 26 quiet handlers.
+    for seed in seeds().step_by(2).chain([100]) {
+        let crowd = Crowd::draw_wide(&mut Rng::with_seed(seed));
+        let run = Throughput::of(&crowd.service, &crowd.traffic, crowd.duration());
+        let violations = [run.violations(), crowd.violations(&run.calls)].concat();
+        failures.extend(crowd.service.report(seed, &violations));
     }
     assert!(failures.is_empty(), "{}", failures.join("\n"));
 }
@@ -185,10 +217,5 @@ impl Run {
             .zip(starts)
             .filter(move |(one, _)| one.consumer == consumer);
         own.map(|(one, start)| one.published..*start)
-    }
-
-    fn report(&self, seed: u64, violations: &[String]) -> Option<String> {
-        (!violations.is_empty())
-            .then(|| format!("seed {seed}: {}\n{:?}", violations.join("; "), self.service))
     }
 }

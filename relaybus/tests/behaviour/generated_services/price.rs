@@ -46,7 +46,7 @@ fn idle_slots(
     pool: usize,
 ) -> Vec<usize> {
     let end = calls.iter().flatten().map(|call| call.end).max();
-    let ticks = tick(end.unwrap_or_default() + service.poll);
+    let ticks = tick(end.unwrap_or_default() + service.poll + 4 * service.latency);
     let (mut busy, mut is_overdue) = (vec![0; ticks], vec![false; ticks]);
     let consumers = service.consumers.iter().enumerate();
     for (index, consumer) in consumers.filter(|(_, one)| one.pool() == pool) {

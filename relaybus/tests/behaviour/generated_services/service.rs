@@ -6,7 +6,7 @@ use fastrand::Rng;
 
 use crate::kit::{ms, secs};
 
-/// The number of event types. The last is reserved for the handler that `draw_with_bystander` adds.
+/// The number of event types, without those of quiet handlers. The last is reserved for the handler that `draw_with_bystander` adds.
 pub(super) const STREAMS: usize = 6;
 pub(super) const RETRY_DELAY: Duration = secs(1);
 /// These limit a seed's CPU time: the deliveries per second of one stream, and the deliveries of the whole service.
@@ -26,6 +26,8 @@ pub(super) struct Service {
     pub(super) load: f64,
     pub(super) streams: Vec<Stream>,
     pub(super) consumers: Vec<Consumer>,
+    /// How many of the consumers, at the end of the list, are [quiet](super::quiet).
+    pub(super) quiet: usize,
 }
 
 /// The events of one type.
@@ -90,8 +92,18 @@ impl Service {
                 .map(|_| Consumer::draw(rng, streams.len(), longest))
                 .collect(),
             streams,
+            quiet: 0,
         };
         service.scale_to_load();
+        service
+    }
+
+    /// Generates a service from the wider ranges, with quiet handlers.
+    pub(super) fn draw_wide(rng: &mut Rng) -> Self {
+        let mut service = Self::draw(rng);
+        service.widen(rng);
+        service.scale_to_load();
+        service.draw_quiet(rng);
         service
     }
 
@@ -105,20 +117,7 @@ impl Service {
         // With more handlers than slots, a handler can wait for its turn behind the others' runs.
         service.slots = service.slots.max(service.consumers.len() + 1);
         service.scale_to_load();
-        service.consumers.push(Consumer {
-            stream: service.streams.len(),
-            kind: Kind::Plain,
-            concurrency: None,
-            call: ms(5),
-            spread: 0.0,
-            failing: 0.0,
-        });
-        service.streams.push(Stream {
-            per_second: 5.0,
-            burst: 1,
-            is_regular: true,
-            keys: pick(rng, [None, Some(2)]),
-        });
+        service.add_handler(ms(5), 5.0, pick(rng, [None, Some(2)]));
         service
     }
 
@@ -166,6 +165,11 @@ impl Service {
         }
     }
 
+    pub(super) fn report(&self, seed: u64, violations: &[String]) -> Option<String> {
+        (!violations.is_empty())
+            .then(|| format!("seed {seed}: {}\n{self:?}", violations.join("; ")))
+    }
+
     fn consumers_of(&self, stream: usize) -> impl Iterator<Item = (usize, &Consumer)> {
         let all = self.consumers.iter().enumerate();
         all.filter(move |(_, one)| one.stream == stream)
@@ -174,9 +178,13 @@ impl Service {
     /// Generates 20 to 200 s of traffic. The deliveries are sorted by publishing order, then by
     /// consumer.
     pub(super) fn traffic(&self, rng: &mut Rng) -> Vec<Delivery> {
+        self.traffic_for(self.seconds(), rng)
+    }
+
+    pub(super) fn seconds(&self) -> f64 {
         let rate = |one: &Consumer| self.streams[one.stream].per_second;
         let seconds = MAX_DELIVERIES / self.consumers.iter().map(rate).sum::<f64>();
-        self.traffic_for(seconds.clamp(20.0, 200.0), rng)
+        seconds.clamp(20.0, 200.0)
     }
 
     pub(super) fn traffic_for(&self, seconds: f64, rng: &mut Rng) -> Vec<Delivery> {

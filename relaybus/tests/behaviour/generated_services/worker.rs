@@ -13,6 +13,7 @@ use relaybus::{
 };
 use serde::{Deserialize, Serialize};
 
+use super::quiet::MAX_QUIET;
 use super::service::{Consumer, Delivery, Kind, RETRY_DELAY, STREAMS, Service};
 use crate::kit::{Fault, Probe, builder, deliveries, pass, secs, soon_or_fail, start_time};
 
@@ -118,7 +119,12 @@ macro_rules! types {
     }),*]};
 }
 
-const TYPES: [Type; STREAMS] = types!["a.v1", "b.v1", "c.v1", "d.v1", "e.v1", "f.v1"];
+const TYPES: [Type; STREAMS + MAX_QUIET] = types![
+    "a.v1", "b.v1", "c.v1", "d.v1", "e.v1", "f.v1", "a2.v1", "b2.v1", "c2.v1", "d2.v1", "e2.v1",
+    "f2.v1", "a3.v1", "b3.v1", "c3.v1", "d3.v1", "e3.v1", "f3.v1", "a4.v1", "b4.v1", "c4.v1",
+    "d4.v1", "e4.v1", "f4.v1", "a5.v1", "b5.v1", "c5.v1", "d5.v1", "e5.v1", "f5.v1", "a6.v1",
+    "b6.v1", "c6.v1", "d6.v1", "e6.v1", "f6.v1"
+];
 
 fn consume<E: Event>(
     bus: Builder,
