@@ -3,6 +3,7 @@
 use std::ops::Range;
 use std::sync::atomic::{AtomicUsize, Ordering::SeqCst};
 
+use relaybus::admin::NeedKind;
 use relaybus::clock::Timestamp;
 use relaybus::event::EventId;
 use relaybus::memory::{Memory, MemorySession, MemoryTransaction};
@@ -86,6 +87,28 @@ async fn a_purge_that_cannot_write_reports_succeeds_and_the_next_one_continues()
     }
     assert_eq!(rows(&bus, ReportKind::WorkerMinute).await.len(), 0);
     assert_eq!(rows(&bus, ReportKind::Minute).await.len(), 24 * 6);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_purge_keeps_the_report_of_a_silent_worker_until_its_session_has_ended() {
+    let bus = bus().await;
+    let web = builder(bus.store().inner.clone()).build().unwrap();
+    bus.start().await.unwrap();
+    pass(secs(15)).await;
+    bus.store().writes_left.store(0, SeqCst);
+    pass(secs(600)).await;
+
+    web.purge_expired().await.unwrap();
+    let needs = web.admin().overview().await.unwrap().needs;
+    let kinds = Vec::from_iter(needs.iter().map(|need| need.kind));
+    assert_eq!(kinds, [NeedKind::Impaired]);
+
+    // The worker closes its session, but cannot write its last report.
+    bus.stop().await.unwrap();
+    assert_eq!(rows(&bus, ReportKind::Worker).await.len(), 1);
+    web.purge_expired().await.unwrap();
+    assert_eq!(rows(&bus, ReportKind::Worker).await, []);
+    assert_eq!(rows(&bus, ReportKind::EndedWorker).await.len(), 1);
 }
 
 impl Slow {
