@@ -6,6 +6,7 @@ pub use core;
 pub use inventory;
 pub use serde;
 
+pub use crate::admin::overview::in_version_order;
 pub use crate::bus::{
     ErrorProbe, TransactionScope, rerun_transaction, run_transaction, run_transaction_at,
 };

@@ -21,7 +21,7 @@ pub(super) fn title(overview: &Overview) -> String {
     if !overview.versions.is_empty() {
         workers += &format!(
             ", version {}",
-            Vec::from_iter(overview.versions.clone()).join(" and ")
+            relaybus::__private::in_version_order(&overview.versions).join(" and ")
         );
     }
     let services = Vec::from_iter(overview.services.clone()).join(", ");

@@ -189,7 +189,7 @@ fn foot(request: &AuthorizedRequest, overview: Option<&Overview>, workers: Count
                 i.dot.off[workers.is_zero()] {}
                 span {
                     b { (counted(workers, "worker", "workers")) } " alive"
-                    @for version in overview.iter().flat_map(|all| &all.versions) { ", " (version) }
+                    @for version in overview.iter().flat_map(|all| relaybus::__private::in_version_order(&all.versions)) { ", " (version) }
                 }
             }
             div { (icons::LOCK) span { b { (request.actor.name) } " (" (access) " access)" } }

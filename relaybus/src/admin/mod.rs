@@ -49,7 +49,7 @@ mod handlers;
 mod keys;
 mod names;
 mod next_change;
-mod overview;
+pub(crate) mod overview;
 mod plan;
 mod problems;
 mod records;

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
 use futures_util::future::try_join5;
-use serde::Serialize;
+use serde::{Serialize, Serializer};
 
 use super::errors::ErrorKinds;
 use super::figures::Figures;
@@ -33,7 +33,8 @@ pub struct Overview {
     pub store: String,
     /// The service names of the live workers.
     pub services: BTreeSet<String>,
-    /// The service versions of the live workers.
+    /// The service versions of the live workers. The set sorts them as text. The JSON compares their numbers, so that `0.9` precedes `0.10`.
+    #[serde(serialize_with = "serialize_versions")]
     pub versions: BTreeSet<String>,
     /// The problems that need attention, causes first. A consequence of another problem is left out.
     pub needs: Vec<Need>,
@@ -64,6 +65,20 @@ impl Overview {
         let retries: String = counted(self.totals.retrying, "delivery is", "deliveries are");
         format!("Nothing needs attention yet, but {retries} waiting for a retry")
     }
+}
+
+fn serialize_versions<S: Serializer>(all: &BTreeSet<String>, to: S) -> Result<S::Ok, S::Error> {
+    to.collect_seq(in_version_order(all))
+}
+
+/// Sorts versions for display. A longer run of digits is a larger number.
+pub fn in_version_order(versions: &BTreeSet<String>) -> Vec<&str> {
+    let mut sorted = Vec::from_iter(versions.iter().map(String::as_str));
+    sorted.sort_by_cached_key(|&version| {
+        let parts = (version.as_bytes()).chunk_by(|a, b| a.is_ascii_digit() && b.is_ascii_digit());
+        Vec::from_iter(parts.map(|part| (part[0].is_ascii_digit().then_some(part.len()), part)))
+    });
+    sorted
 }
 
 /// The backlog, throughput and capacity of all handlers combined.

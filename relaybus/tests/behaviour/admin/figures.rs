@@ -137,6 +137,19 @@ async fn each_deployment_or_rollback_records_the_service_version_once() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn the_overview_lists_versions_in_numerical_order() {
+    let shop = Shop::new();
+    let versions = ["0.9.0", "0.9.2", "0.9.10", "0.10.0", "2", "10", "v9", "v10"];
+    let mut workers = Vec::new();
+    for version in versions {
+        let bus = shop.bus().version(version).handler(shop.handler("h"));
+        workers.push(started(bus).await);
+    }
+    let overview = serde_json::to_value(shop.admin.overview().await.unwrap()).unwrap();
+    assert_eq!(overview["versions"], serde_json::json!(versions));
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_worker_with_several_sessions_is_listed_once_until_it_stops() {
     let shop = Shop::new();
     shop.publish_many("h#e", 40, "takes 20").await;
