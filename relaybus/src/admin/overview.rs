@@ -76,7 +76,7 @@ pub fn in_version_order(versions: &BTreeSet<String>) -> Vec<&str> {
     let mut sorted = Vec::from_iter(versions.iter().map(String::as_str));
     sorted.sort_by_cached_key(|&version| {
         let parts = (version.as_bytes()).chunk_by(|a, b| a.is_ascii_digit() && b.is_ascii_digit());
-        Vec::from_iter(parts.map(|part| (part[0].is_ascii_digit().then_some(part.len()), part)))
+        Vec::from_iter(parts.map(|part| (!part[0].is_ascii_digit(), part.len(), part)))
     });
     sorted
 }
