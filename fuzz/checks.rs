@@ -1,4 +1,4 @@
-//! Passes every input to every decoder, both as a Kafka record and as a RabbitMQ message. A decoder must not panic and
+//! Passes every input to every decoder, as a message of Kafka, RabbitMQ and NATS. A decoder must not panic and
 //! must be deterministic, and an event must keep its identity when it is encoded and decoded again.
 //!
 //! An input has the format of the codecs' golden files, which are the fuzzer's seeds: lines of `property = value` and
@@ -17,7 +17,7 @@ use relaybus::trace::trace_context_of;
 /// Checks every decoder with one input. Returns how many of the decoding attempts produced an event.
 pub(crate) fn decode(input: &[u8]) -> usize {
     let mut decoded: usize = 0;
-    for binding in [Binding::Kafka, Binding::Amqp] {
+    for binding in [Binding::Kafka, Binding::Amqp, Binding::Nats] {
         let message = message_of(input, binding);
         for codec in CODECS.iter() {
             if let Ok(event) = codec.decode(&message) {
@@ -83,7 +83,7 @@ static CODECS: LazyLock<Vec<Box<dyn Codec>>> = LazyLock::new(|| {
 fn message_of(input: &[u8], binding: Binding) -> Message<'_> {
     let mut message = Message::new(binding);
     message.destination = "orders".into();
-    message.position = (binding == Binding::Kafka).then_some(Position {
+    message.position = (binding != Binding::Amqp).then_some(Position {
         partition: 0,
         offset: 1,
     });

@@ -79,7 +79,7 @@ pub(crate) enum Identity {
     SourceAndId,
     /// The message states no source. The fallback, its topic or routing key, changes when it is mirrored or replayed.
     Id,
-    /// The id is a record's position, which other Kafka clusters and recreated topics use for other records.
+    /// The id is a record's position, which other clusters and recreated topics or streams use for other records.
     Position,
 }
 

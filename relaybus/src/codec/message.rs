@@ -22,13 +22,13 @@ use crate::trace::{TRACEPARENT, TRACESTATE};
 pub struct Message<'m> {
     /// The broker protocol that the message uses.
     pub binding: Binding,
-    /// The topic or the routing key.
+    /// The topic, the routing key or the subject.
     pub destination: Cow<'m, str>,
-    /// The record's partition and offset. Kafka only.
+    /// The record's partition and offset. On NATS, partition 0 and the stream sequence number. Unused on AMQP.
     pub position: Option<Position>,
-    /// The record key. Kafka only.
+    /// The record key. Unused on AMQP.
     pub key: Option<Cow<'m, [u8]>>,
-    /// The Kafka record value or the AMQP message body. On Kafka, `None` is a tombstone.
+    /// The Kafka record value or the message body. On Kafka, `None` is a tombstone.
     pub body: Option<Cow<'m, [u8]>>,
     /// The message headers, in order. Typed values are converted to text: numbers to decimal digits, and timestamps to
     /// milliseconds since the Unix epoch.
@@ -36,11 +36,11 @@ pub struct Message<'m> {
     /// The broker's timestamp for the message, or the time of receipt if the broker has none. When encoding, a codec
     /// can leave it unset to use the broker's default.
     pub timestamp: Option<Timestamp>,
-    /// The AMQP message properties. Unused on Kafka.
+    /// The AMQP message properties. Unused on Kafka and NATS.
     pub properties: Properties<'m>,
 }
 
-/// The position of a Kafka record in its topic.
+/// The position of a Kafka record in its topic, or of a NATS message in its stream.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Position {
     /// The partition.
@@ -186,8 +186,8 @@ impl<'m> Message<'m> {
     }
 
     fn identity_of(&self, id: &str) -> Identity {
-        if id.starts_with("kafka:")
-            && self.binding == Binding::Kafka
+        if (id.starts_with("kafka:") || id.starts_with("nats:"))
+            && self.binding != Binding::Amqp
             && self.broker_id().as_deref() == Some(id)
         {
             Identity::Position
@@ -198,7 +198,7 @@ impl<'m> Message<'m> {
         }
     }
 
-    /// Returns an id for a message whose format has no event id: the record's position on Kafka, or the `message_id`
+    /// Returns an id for a message whose format has no event id: its position on Kafka and NATS, or the `message_id`
     /// property on AMQP. The id stays the same when the broker redelivers the message.
     #[must_use]
     pub fn broker_id(&self) -> Option<String> {
@@ -206,6 +206,10 @@ impl<'m> Message<'m> {
             Binding::Kafka => {
                 let Position { partition, offset } = self.position?;
                 Some(format!("kafka:{}:{partition}:{offset}", self.destination))
+            }
+            Binding::Nats => {
+                let sequence = self.position?.offset;
+                Some(format!("nats:{}:{sequence}", self.destination))
             }
             Binding::Amqp => non_empty(self.properties.message_id.as_deref()).map(str::to_owned),
         }
@@ -269,10 +273,9 @@ impl<'m> Message<'m> {
 
     /// The headers that are text, as those of an event; `is_taken` tells which have another meaning.
     pub(super) fn plain_headers(&self, is_taken: impl Fn(&str) -> bool) -> Vec<(String, String)> {
-        let plain = self.headers.iter().filter(|(name, _)| {
-            !(is_taken(name) || self.binding == Binding::Amqp && is_own_amqp_header(name))
-        });
-        plain
+        let headers = self.headers.iter();
+        headers
+            .filter(|(name, _)| !(is_taken(name) || is_brokers(name, self.binding)))
             .filter_map(|(name, value)| Some((name.to_string(), storable(value)?.to_owned())))
             .collect()
     }
@@ -319,8 +322,13 @@ pub(super) fn headers_of(pairs: Vec<(String, String)>) -> Result<Headers, Refusa
     Headers::new(named).map_err(reason_of)
 }
 
-pub(super) fn is_own_amqp_header(name: &str) -> bool {
-    OWN_AMQP_HEADERS.iter().any(|own| name.starts_with(own))
+/// Whether a header belongs to the broker or the transport, and so is not a header of the event.
+pub(super) fn is_brokers(name: &str, binding: Binding) -> bool {
+    match binding {
+        Binding::Kafka => false,
+        Binding::Amqp => OWN_AMQP_HEADERS.iter().any(|own| name.starts_with(own)),
+        Binding::Nats => name == "Nats-Msg-Id",
+    }
 }
 
 pub(super) fn non_empty(text: Option<&str>) -> Option<&str> {

@@ -55,6 +55,9 @@ pub enum Binding {
     Kafka,
     /// AMQP 0-9-1 messages, as used by RabbitMQ, which have a body, headers and a fixed set of properties.
     Amqp,
+    /// NATS JetStream messages, which have a body and headers. A codec reads and writes plain header values, and the
+    /// transport escapes them. The transport also carries a record key, in the header `relaybus-key`.
+    Nats,
 }
 
 /// Encodes events as broker messages, and decodes broker messages into events.

@@ -302,7 +302,7 @@ fn a_source_is_sent_as_a_uri_reference_and_arrives_unchanged() {
             Some(sent)
         );
         for codec in [CloudEvents::Binary, CloudEvents::Structured] {
-            for binding in [Binding::Kafka, Binding::Amqp] {
+            for binding in [Binding::Kafka, Binding::Amqp, Binding::Nats] {
                 assert_eq!(
                     codec
                         .decode(&codec.encode(&event, binding).unwrap())

@@ -107,11 +107,7 @@ fn decoders_never_panic_on_corrupted_messages() {
     let mut read = 0;
     for round in 0..12_000 {
         let codec = &codecs[round % codecs.len()];
-        let binding = if chance.bool() {
-            Binding::Kafka
-        } else {
-            Binding::Amqp
-        };
+        let binding = [Binding::Kafka, Binding::Amqp, Binding::Nats][chance.usize(..3)];
         let mut message = codec.encode(&event, binding).unwrap();
         message.destination = "orders".into();
         message.timestamp = Some(TIME);

@@ -100,6 +100,15 @@ fn structured_mode_on_rabbitmq_matches_its_golden_file() {
 }
 
 #[test]
+fn both_modes_on_nats_match_their_golden_files() {
+    let event = full_event(&[("traceparent", "00-ab-cd-01"), ("CE-id", "my own")]);
+    let binary = include_str!("golden/nats_binary.txt");
+    check(binary, &CloudEvents::Binary, Binding::Nats, &event);
+    let structured = include_str!("golden/nats_structured.txt");
+    check(structured, &CloudEvents::Structured, Binding::Nats, &event);
+}
+
+#[test]
 fn a_mass_transit_envelope_matches_its_golden_file() {
     let codec = JsonEnvelope::typed_by(body("messageType.0"))
         .id(body("messageId"))

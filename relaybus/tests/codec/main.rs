@@ -10,6 +10,7 @@ mod damaged;
 mod fuzz_seeds;
 mod golden;
 mod json_envelope;
+mod nats;
 mod plain_json;
 
 use relaybus::Envelope;

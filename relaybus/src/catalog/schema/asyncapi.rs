@@ -53,6 +53,8 @@ pub enum MessageHeaders {
     Amqp,
     /// The document does not describe headers. Use this with a custom codec.
     Undescribed,
+    /// NATS headers such as `ce-id` and `ce-type`, whose values are percent-encoded.
+    Nats,
 }
 
 #[derive(Debug)]
@@ -297,6 +299,7 @@ impl MessageHeaders {
         let prefix = match self {
             Self::Kafka => "ce_",
             Self::Amqp => "cloudEvents:",
+            Self::Nats => "ce-",
             Self::Undescribed => return,
         };
         let named = |name: &str| format!("{prefix}{name}");
@@ -341,6 +344,7 @@ impl MessageHeaders {
     fn content_type(self) -> &'static str {
         match self {
             Self::Amqp => "cloudEvents:datacontenttype",
+            Self::Nats => "ce-datacontenttype",
             Self::Kafka | Self::Undescribed => "content-type",
         }
     }

@@ -374,6 +374,20 @@ fn an_asyncapi_document_has_channels_operations_and_messages() {
 }
 
 #[test]
+fn the_asyncapi_document_for_nats_names_its_headers() {
+    let document = AsyncApi::new("Orders", "1.0.0")
+        .headers(MessageHeaders::Nats)
+        .route(&Route::catalog(produce::<OrderEvents>(), "nats"))
+        .to_json();
+    is_asyncapi(&document);
+    let changed = &document["components"]["messages"]["OrderChanged"];
+    for name in ["ce-id", "ce-type", "ce-subject", "ce-datacontenttype"] {
+        assert!(changed["headers"]["properties"][name].is_object(), "{name}");
+    }
+    assert!(changed["bindings"].is_null());
+}
+
+#[test]
 fn the_asyncapi_document_of_a_route_has_its_destination_and_wire_names() {
     let route = Route::catalog(produce::<OrderEvents>(), "rabbitmq")
         .wire_type::<OrderPlaced>("Order Placed");

@@ -5,6 +5,7 @@ use std::borrow::Cow;
 use super::attributes::{Attributes, VERSION};
 use super::{JSON, NO_DATA, behind, check_is_json, media_type, source, without_parameters};
 use crate::clock::formats;
+use crate::codec::message::is_brokers;
 use crate::codec::{Binding, Message, Refusal};
 use crate::envelope::Envelope;
 
@@ -12,8 +13,10 @@ pub(super) const CONTENT_TYPE: &str = "content-type";
 
 /// Names of attributes on Kafka.
 const KAFKA: &str = "ce_";
-/// Names that the protocol, brokers and relaybus use on Kafka.
-const RESERVED: [&str; 2] = [KAFKA, "x-relaybus-"];
+/// Names of attributes on NATS.
+const NATS: &str = "ce-";
+/// Names that relaybus uses on Kafka and NATS.
+const RESERVED: &str = "x-relaybus-";
 /// In front of an event's header whose name is the protocol's.
 const ESCAPED: &str = "x-relaybus-h-";
 
@@ -31,6 +34,7 @@ pub(super) fn encode(event: &Envelope, binding: Binding) -> Result<Message<'_>, 
             message.key = key_of(event);
             write_kafka(&mut message, event)?;
         }
+        Binding::Nats => write_nats(&mut message, event)?,
         Binding::Amqp => {
             message.mirror(event, event.event_type.as_str());
             message.properties.content_type = Some(JSON.into());
@@ -80,14 +84,36 @@ fn write_kafka<'e>(message: &mut Message<'e>, event: &'e Envelope) -> Result<(),
     if let Some(causation) = &event.causation_id {
         message.push_header("ce_causationid", &**causation);
     }
-    write_kafka_headers(message, event);
+    write_own_headers(message, event);
+    Ok(())
+}
+
+fn write_nats<'e>(message: &mut Message<'e>, event: &'e Envelope) -> Result<(), Refusal> {
+    message.headers.reserve(9);
+    message.push_header("ce-specversion", VERSION);
+    message.push_header("ce-id", event.id.as_str());
+    message.push_header("ce-type", event.event_type.as_str());
+    message.push_header("ce-source", source::as_uri(&event.source));
+    if let Some(name) = source::name_of(&event.source) {
+        message.push_header(format!("{NATS}{}", source::NAME), name);
+    }
+    message.push_header("ce-time", time_of(event)?);
+    message.push_header("ce-datacontenttype", JSON);
+    if let Some(key) = &event.key {
+        message.push_header("ce-subject", key.as_str());
+    }
+    message.push_header("ce-correlationid", &*event.correlation_id);
+    if let Some(causation) = &event.causation_id {
+        message.push_header("ce-causationid", &**causation);
+    }
+    write_own_headers(message, event);
     Ok(())
 }
 
 /// The event's own headers. None of them can pass for an attribute.
-pub(super) fn write_kafka_headers<'e>(message: &mut Message<'e>, event: &'e Envelope) {
+pub(super) fn write_own_headers<'e>(message: &mut Message<'e>, event: &'e Envelope) {
     for (name, value) in event.headers.iter() {
-        if is_reserved(name) {
+        if is_reserved(name, message.binding) {
             message.push_header(format!("{ESCAPED}{name}"), value);
         } else {
             message.push_header(name, value);
@@ -95,9 +121,11 @@ pub(super) fn write_kafka_headers<'e>(message: &mut Message<'e>, event: &'e Enve
     }
 }
 
-fn is_reserved(name: &str) -> bool {
+fn is_reserved(name: &str, binding: Binding) -> bool {
     name.eq_ignore_ascii_case(CONTENT_TYPE)
-        || RESERVED.iter().any(|start| behind(name, start).is_some())
+        || attribute(name, binding).is_some()
+        || behind(name, RESERVED).is_some()
+        || is_brokers(name, binding)
 }
 
 fn write_amqp<'e>(message: &mut Message<'e>, event: &'e Envelope) -> Result<(), Refusal> {
@@ -137,6 +165,7 @@ pub(super) fn is_one(message: &Message<'_>) -> bool {
 fn attribute(header: &str, binding: Binding) -> Option<&str> {
     match binding {
         Binding::Kafka => behind(header, KAFKA),
+        Binding::Nats => behind(header, NATS),
         Binding::Amqp => AMQP.iter().find_map(|start| behind(header, start)),
     }
 }
@@ -184,7 +213,7 @@ fn fall_back<'m>(message: &'m Message<'_>, attributes: &mut Attributes<'m>) {
 fn check_content_type(message: &Message<'_>, attributes: &Attributes<'_>) -> Result<(), Refusal> {
     let names = message.headers.iter().map(|(name, _)| name);
     let mut stating = names.filter(|name| name.eq_ignore_ascii_case(CONTENT_TYPE));
-    if message.binding == Binding::Kafka && stating.nth(1).is_some() {
+    if message.binding != Binding::Amqp && stating.nth(1).is_some() {
         return Err(Refusal::new(format!(
             "the message has the header `{CONTENT_TYPE}` twice"
         )));
@@ -196,12 +225,14 @@ fn check_content_type(message: &Message<'_>, attributes: &Attributes<'_>) -> Res
 /// The event's own headers, under their own names.
 pub(super) fn own_headers(message: &Message<'_>) -> Vec<(String, String)> {
     let mut headers = message.plain_headers(|name| match message.binding {
-        Binding::Kafka => is_reserved(name) && behind(name, ESCAPED).is_none(),
+        Binding::Kafka | Binding::Nats => {
+            is_reserved(name, message.binding) && behind(name, ESCAPED).is_none()
+        }
         Binding::Amqp => !name.starts_with(OURS),
     });
     for (name, _) in &mut headers {
         let own = match message.binding {
-            Binding::Kafka => behind(name, ESCAPED),
+            Binding::Kafka | Binding::Nats => behind(name, ESCAPED),
             Binding::Amqp => name.strip_prefix(OURS),
         };
         if let Some(own) = own {

@@ -1,6 +1,6 @@
 //! CloudEvents 1.0, in binary and structured content mode.
 //!
-//! On Kafka, the codec follows the CloudEvents Kafka protocol binding. There is no binding for AMQP 0-9-1, which
+//! On Kafka and NATS, the codec follows the CloudEvents protocol bindings. There is no binding for AMQP 0-9-1, which
 //! RabbitMQ uses, so there the codec uses the header names of the AMQP 1.0 binding.
 
 mod attributes;
@@ -28,6 +28,8 @@ const NO_DATA: &str = "null";
 /// | key | the record's key, `ce_subject` | `cloudEvents:subject` |
 /// | correlation, causation | `ce_correlationid`, `ce_causationid` | `cloudEvents:correlationid`, `cloudEvents:causationid` |
 /// | headers | `<name>`, or `x-relaybus-h-<name>` if the name is reserved | `relaybus:<name>` |
+///
+/// NATS has the headers of Kafka, with `ce-` in place of `ce_`, and no record key.
 ///
 /// On RabbitMQ, the headers `traceparent`, `tracestate` and `baggage` are also sent and read without the prefix. A
 /// source that is not a URI reference is percent-encoded, and is sent unchanged in the attribute `relaybussource`.
@@ -92,7 +94,7 @@ fn media_type<'m>(message: &'m Message<'_>) -> Option<&'m str> {
         std::str::from_utf8(value).ok()
     };
     let stated = match message.binding {
-        Binding::Kafka => of_headers(),
+        Binding::Kafka | Binding::Nats => of_headers(),
         Binding::Amqp => message.properties.content_type.as_deref(),
     };
     stated.map(without_parameters)

@@ -9,7 +9,7 @@ use super::attributes::{Attributes, VERSION};
 use super::binary::{self, CONTENT_TYPE, key_of, time_of};
 use super::{NO_DATA, behind, check_is_json, media_type, source, without_parameters};
 use crate::codec::json::{Object, Said, push_text, said};
-use crate::codec::message::is_own_amqp_header;
+use crate::codec::message::is_brokers;
 use crate::codec::{Binding, Message, Refusal};
 use crate::envelope::Envelope;
 
@@ -21,16 +21,16 @@ pub(super) fn encode(event: &Envelope, binding: Binding) -> Result<Message<'_>, 
     let mut message = Message::new(binding);
     message.body = Some(document(event)?.into_bytes().into());
     match binding {
-        Binding::Kafka => {
-            message.key = key_of(event);
+        Binding::Kafka | Binding::Nats => {
+            message.key = key_of(event).filter(|_| binding == Binding::Kafka);
             message.push_header(CONTENT_TYPE, STRUCTURED);
-            binary::write_kafka_headers(&mut message, event);
+            binary::write_own_headers(&mut message, event);
         }
         Binding::Amqp => {
             message.mirror(event, event.event_type.as_str());
             message.properties.content_type = Some(STRUCTURED.into());
             for (name, value) in event.headers.iter() {
-                if is_own_amqp_header(name) {
+                if is_brokers(name, binding) {
                     return Err(Refusal::new(format!(
                         "the event header `{name}` has a name that is reserved for the broker, so consumers \
                          would drop it: rename the header"
@@ -123,7 +123,7 @@ fn decode_base64(encoded: &str, attributes: &Attributes<'_>) -> Result<String, R
 
 fn headers(message: &Message<'_>) -> Vec<(String, String)> {
     match message.binding {
-        Binding::Kafka => binary::own_headers(message),
+        Binding::Kafka | Binding::Nats => binary::own_headers(message),
         Binding::Amqp => message.plain_headers(|name| behind(name, "cloudEvents:").is_some()),
     }
 }

@@ -104,7 +104,7 @@ impl<'m> Found<'m> {
     fn id(&self) -> Result<Cow<'m, str>, Refusal> {
         let brokers = || {
             let written_here = match self.message.binding {
-                Binding::Kafka => non_empty(self.message.header(EVENT_ID)),
+                Binding::Kafka | Binding::Nats => non_empty(self.message.header(EVENT_ID)),
                 Binding::Amqp => None,
             };
             let id = written_here
@@ -202,7 +202,7 @@ impl<'m> Found<'m> {
             },
             _ => Ok(self.message.plain_headers(|name| {
                 self.mapping.has_header(name)
-                    || (self.message.binding == Binding::Kafka && is_transports(name))
+                    || (self.message.binding != Binding::Amqp && is_transports(name))
             })),
         }
     }

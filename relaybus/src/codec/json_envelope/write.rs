@@ -5,12 +5,12 @@ use std::borrow::Cow;
 use super::mapping::{HeadersIn, IdFrom, Mapping, Part, TimeFormat, Tree, TypeFrom};
 use crate::clock::formats;
 use crate::codec::json::{self, Object, is_text, push_text};
-use crate::codec::message::is_own_amqp_header;
+use crate::codec::message::is_brokers;
 use crate::codec::wire_names::WireNames;
 use crate::codec::{Binding, Message, Refusal};
 use crate::envelope::Envelope;
 
-/// Has the event's id on Kafka when the mapping has no place for it.
+/// Has the event's id on Kafka and NATS when the mapping has no place for it.
 pub(super) const EVENT_ID: &str = "relaybus-event-id";
 pub(super) const CONTENT_TYPE: &str = "content-type";
 
@@ -55,12 +55,12 @@ pub(super) fn encode<'e>(
     });
     write_headers(mapping, &values, &mut message)?;
     match binding {
-        Binding::Kafka => {
+        Binding::Kafka | Binding::Nats => {
             message.key = match &mapping.record_key {
                 None => event.key.as_ref().map(|key| key.as_str().as_bytes().into()),
                 Some(key) => key(event).map(|key| key.into_bytes().into()),
             };
-            if !mapping.is_mapped(Part::OccurredAt) {
+            if binding == Binding::Kafka && !mapping.is_mapped(Part::OccurredAt) {
                 message.timestamp = Some(event.occurred_at);
             }
         }
@@ -216,7 +216,7 @@ fn write_headers<'e>(
             message.push_header(name.as_str(), value.into_owned());
         }
     }
-    if message.binding == Binding::Kafka {
+    if message.binding != Binding::Amqp {
         if mapping.id == IdFrom::Broker {
             message.push_header(EVENT_ID, values.event.id.as_str());
         }
@@ -229,10 +229,8 @@ fn write_headers<'e>(
     }
     for (name, value) in values.event.headers.iter() {
         let is_taken = mapping.has_header(name)
-            || match message.binding {
-                Binding::Kafka => is_transports(name),
-                Binding::Amqp => is_own_amqp_header(name),
-            };
+            || is_brokers(name, message.binding)
+            || (message.binding != Binding::Amqp && is_transports(name));
         if is_taken {
             return Err(Refusal::new(format!(
                 "the event header `{name}` has a name that the message format already uses: rename the header"
