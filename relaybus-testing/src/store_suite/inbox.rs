@@ -244,6 +244,41 @@ pub async fn racing_appends_store_an_id_once<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
+/// Checks that a key's events keep their order when overlapping batches are appended concurrently, each without gaps
+/// and starting at or before the first new event. Several receivers of one NATS stream append such batches.
+pub async fn racing_overlapping_batches_keep_their_order<F: StoreFactory>(f: &F) {
+    const ROUNDS: usize = 6;
+    const NEW_EACH_ROUND: usize = 9;
+    // The order of the ids differs from that of the events, because a store may sort ids to lock them.
+    let id = |number: usize| format!("e{}", number * 37 % 101);
+    let mut rig = Rig::open(f).await;
+    let stores = [
+        rig.store().clone(),
+        rig.another().await,
+        rig.another().await,
+    ];
+    for round in 0..ROUNDS {
+        let first_new = round * NEW_EACH_ROUND;
+        let mut tasks = Vec::new();
+        for (member, store) in stores.iter().cloned().enumerate() {
+            let (known, new) = [(4, 3), (1, 6), (2, NEW_EACH_ROUND)][(member + round) % 3];
+            let numbers = first_new.saturating_sub(known)..first_new + new;
+            let drafts = numbers.map(|number| event(&id(number)).key("k"));
+            let drafts: Vec<Draft> = drafts.collect();
+            tasks.push(tokio::spawn(
+                async move { append(&*store, drafts, at(0)).await },
+            ));
+        }
+        for task in tasks {
+            task.await.expect("an append");
+        }
+    }
+    let mut worker = rig.worker(&["h"], at(1)).await;
+    let expected: Vec<String> = (0..ROUNDS * NEW_EACH_ROUND).map(id).collect();
+    assert_eq!(ids(&worker.drain(at(1)).await), expected);
+    rig.close().await;
+}
+
 /// An event of another type.
 fn other(id: &str) -> Draft {
     event(id).event_type("suite.other").to(&["other"])

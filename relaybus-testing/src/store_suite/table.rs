@@ -56,6 +56,7 @@ macro_rules! store_cases {
                 the_first_copy_stays
                 a_rolled_back_id_is_free
                 racing_appends_store_an_id_once
+                racing_overlapping_batches_keep_their_order
                 an_id_of_another_type_is_refused
                 an_id_of_a_renamed_type_is_known
                 a_refused_event_leaves_its_transaction_usable

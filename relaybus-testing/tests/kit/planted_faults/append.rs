@@ -47,9 +47,13 @@ impl Mutant {
     /// Returns a copy of the batch with the planted fault applied.
     pub(crate) fn spoiled(&self, batch: &AppendBatch) -> AppendBatch {
         let mut spoiled = batch.clone();
+        let is_known = |event: &NewEvent| self.notes().seen.contains(event.envelope.id.as_str());
         match self.fault {
             Fault::LosesTheLastEvent if spoiled.events.len() > 1 => drop(spoiled.events.pop()),
             Fault::SortsBatches => spoiled
+                .events
+                .sort_by(|a, b| a.envelope.id.cmp(&b.envelope.id)),
+            Fault::SortsOverlappingBatches if batch.events.iter().any(is_known) => spoiled
                 .events
                 .sort_by(|a, b| a.envelope.id.cmp(&b.envelope.id)),
             Fault::IgnoresVersions => spoiled.subscriptions_version = None,

@@ -19,7 +19,7 @@ macro_rules! faults {
 
 faults! {
     LosesTheLastEvent IgnoresDelays SortsBatches SplitsBatches ForgetsIds IgnoresAddedHandlers RevivesTheDead
-    KeepsTheLastCopy IgnoresTypes IgnoresVersions IgnoresAliases
+    KeepsTheLastCopy IgnoresTypes IgnoresVersions IgnoresAliases SortsOverlappingBatches
     ReformatsPayloads SortsHeaders FoldsKeys CutsKeys TrimsIds DropsTheCause RoundsTimes
     StoresOutsideTheTransaction CommitsOnRollback LosesCommits CompletesOutsideTheTransaction DoesNotFenceTransactions
     SaysHeld IgnoresIsolation IgnoresEarlyEnds

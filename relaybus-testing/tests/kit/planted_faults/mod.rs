@@ -56,6 +56,8 @@ planted_faults! {
         SortsBatches => append::a_batch_keeps_the_order_of_publication;
     catches_a_store_that_stores_batches_in_pieces:
         SplitsBatches => dropped::a_dropped_append_is_whole_or_nothing;
+    catches_a_store_that_sorts_batches_with_known_events:
+        SortsOverlappingBatches => inbox::racing_overlapping_batches_keep_their_order;
     catches_a_store_that_forgets_ids:
         ForgetsIds => inbox::a_completed_handler_gets_nothing_again;
     catches_a_store_that_ignores_handlers_added_later:
