@@ -80,3 +80,15 @@ services:
       interval: 2s
       timeout: 15s
       retries: 60
+
+  # RELAYBUS_TEST_NATS_URL=nats://127.0.0.1:4222
+  nats:
+    image: nats:2-alpine
+    command: ["--jetstream", "--http_port", "8222"]
+    ports:
+      - "127.0.0.1:4222:4222"
+    healthcheck:
+      test: ["CMD", "wget", "-q", "--spider", "http://127.0.0.1:8222/healthz"]
+      interval: 1s
+      timeout: 5s
+      retries: 60

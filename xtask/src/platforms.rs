@@ -18,7 +18,7 @@ const TARGETS: [&str; 2] = ["aarch64-apple-darwin", "x86_64-pc-windows-msvc"];
 /// The features to check in addition to the defaults, which already include every store. Omits the PostgreSQL client
 /// adapters, and the Kafka features that need system libraries.
 const FEATURES: &str = "relaybus/cron,relaybus-testing/schema,relaybus-web/prometheus,\
-    relaybus-transports/kafka,relaybus-transports/rabbitmq-tls";
+    relaybus-transports/kafka,relaybus-transports/nats,relaybus-transports/rabbitmq-tls";
 /// The examples that handle signals.
 const EXAMPLES: [&str; 2] = ["mail-outbox", "shop"];
 /// The packages that the GitHub workflow tests on macOS and Windows, in addition to those of plain `cargo test`.

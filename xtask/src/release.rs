@@ -263,6 +263,20 @@ const PARTS: &[Part] = &[
         run: on_each_broker,
     },
     Part {
+        name: "nats",
+        checks: "The NATS transport's failures on one and three nodes of two versions, the exchange, and the Python client",
+        paths: &[
+            Group(CODECS),
+            Group(TRANSPORTS),
+            Group(EXCHANGE_TESTS),
+            Path("relaybus-testing/src/transport_suite"),
+            Path("relaybus-transports/tests/nats"),
+            Path("tests/servers/src/nats"),
+            Path("tests/tests/nats.rs"),
+        ],
+        run: |tally| Servers::start(&[])?.run(gated("nats"), tally),
+    },
+    Part {
         name: "drills",
         checks: "The larger examples, the dashboard in a browser, slower incident drills, deployments, and optional features on MongoDB",
         paths: &[

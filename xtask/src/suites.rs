@@ -74,6 +74,7 @@ const GATED: &[(&str, &str, &str)] = &[
     ("brokers: Kafka", "kafka", "cluster::"),
     ("brokers: Kafka", "kafka", "an_unresponsive_broker_"),
     ("brokers: Kafka", "kafka", "damaged_logs::"),
+    ("nats", "nats", "gate::"),
     ("drills", "quickstart", ""),
     ("drills", "mail", ""),
     ("drills", "lab", ""),

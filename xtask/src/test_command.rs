@@ -54,7 +54,7 @@ pub(crate) fn run(extent: Extent) -> Outcome {
     steps.step("libraries", |_| services::install_libraries());
     // The servers are downloaded and started during the build.
     let starting = std::thread::spawn(|| {
-        Servers::start(&["mongodb", "kafka", "rabbitmq"]).map_err(|error| error.to_string())
+        Servers::start(&["mongodb", "kafka", "rabbitmq", "nats"]).map_err(|error| error.to_string())
     });
     steps.step("build", |_| suites::build());
     steps.step("suites", |tally| {

@@ -13,7 +13,8 @@ use two_services::{Wire, Workload};
 
 type Result<T = ()> = std::result::Result<T, relaybus::BoxError>;
 
-const USAGE: &str = "usage: two-services [--broker kafka://..|amqp://..] [orders] [directory]";
+const USAGE: &str =
+    "usage: two-services [--broker kafka://..|nats://..|amqp://..] [orders] [directory]";
 /// The internal option that runs only the shipping service. Its value is the prefix of the order ids.
 const SHIPPING_FOR: &str = "--shipping-for";
 

@@ -64,6 +64,13 @@ fn two_processes_talk_through_kafka() {
     );
 }
 
+#[cfg(feature = "nats")]
+#[test]
+fn two_processes_talk_through_nats() {
+    let url = relaybus_servers::nats::SERVICE.shared().unwrap();
+    assert_eq!(run(&["--broker", &url, "12"]).unwrap(), TWELVE_ORDERS);
+}
+
 #[cfg(feature = "rabbitmq")]
 #[test]
 fn two_processes_talk_through_rabbitmq() {
@@ -80,7 +87,7 @@ fn two_processes_talk_through_rabbitmq() {
 fn invalid_arguments_print_the_expected_usage() {
     for arguments in [
         &["--broker"][..],
-        &["--broker", "nats://host"],
+        &["--broker", "mqtt://host"],
         &["many"],
         &["-3"],
     ] {

@@ -181,14 +181,8 @@ fn copy_of<'m>(
         .map(BorrowedHeaders::detach)
         .unwrap_or_default();
     if let Some(why) = why {
-        for (key, value) in [
-            ("relaybus-invalid-reason", why.reason.as_str()),
-            ("relaybus-source-topic", record.topic()),
-            ("relaybus-source-partition", &record.partition().to_string()),
-            ("relaybus-source-offset", &record.offset().to_string()),
-            ("relaybus-error-name", why.class.name),
-            ("relaybus-error-code", why.class.code),
-        ] {
+        let (partition, offset) = (record.partition().to_string(), record.offset().to_string());
+        for (key, value) in why.headers(record.topic(), &partition, &offset) {
             headers = headers.insert(Header {
                 key,
                 value: Some(value),

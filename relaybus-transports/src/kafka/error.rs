@@ -6,6 +6,7 @@ use std::time::Duration;
 use rdkafka::error::{KafkaError, RDKafkaErrorCode as Code};
 use relaybus::Error;
 
+use crate::shared::error::{permanent, retryable};
 use crate::shared::invalid::ErrorClass;
 
 pub(super) const INVALID_MESSAGE: ErrorClass = ErrorClass {
@@ -14,12 +15,8 @@ pub(super) const INVALID_MESSAGE: ErrorClass = ErrorClass {
 };
 
 pub(super) fn unencodable(topic: &str, reason: impl Display) -> Error {
-    Error::Transport {
-        message: format!("the event cannot be written to the topic `{topic}`: {reason}"),
-        code: "RELAYBUS_KAFKA_UNENCODABLE_EVENT",
-        retryable: false,
-        source: None,
-    }
+    let message = format!("the event cannot be written to the topic `{topic}`: {reason}");
+    permanent("RELAYBUS_KAFKA_UNENCODABLE_EVENT", message)
 }
 
 /// The error for a record of `bytes` bytes that the broker has rejected permanently.
@@ -82,15 +79,6 @@ pub(super) fn closed() -> Error {
 pub(super) fn callback_failed(cause: impl Display) -> Error {
     let message = format!("the callback for invalid messages failed: {cause}");
     retryable("RELAYBUS_KAFKA_HANDLER_FAILED", message)
-}
-
-fn retryable(code: &'static str, message: String) -> Error {
-    Error::Transport {
-        message,
-        code,
-        retryable: true,
-        source: None,
-    }
 }
 
 /// Converts librdkafka's configuration error. The original is dropped, because it quotes the setting's value, which may

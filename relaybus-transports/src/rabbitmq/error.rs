@@ -3,6 +3,7 @@
 use lapin::ErrorKind;
 use relaybus::Error;
 
+use crate::shared::error::{permanent, retryable};
 use crate::shared::invalid::ErrorClass;
 
 pub(super) const MALFORMED: ErrorClass = ErrorClass {
@@ -56,7 +57,7 @@ pub(super) fn cannot(what: &str, error: &lapin::Error) -> Error {
 }
 
 pub(super) fn unavailable(message: impl Into<String>) -> Error {
-    for_now("RELAYBUS_RABBITMQ_UNAVAILABLE", message.into())
+    retryable("RELAYBUS_RABBITMQ_UNAVAILABLE", message.into())
 }
 
 pub(super) fn token_expired() -> Error {
@@ -67,39 +68,21 @@ pub(super) fn rejected(routing_key: &str) -> Error {
     let message = format!(
         "the broker rejected a message for `{routing_key}`: check whether a queue is full or unavailable"
     );
-    for_now("RELAYBUS_RABBITMQ_PUBLISH_REJECTED", message)
+    retryable("RELAYBUS_RABBITMQ_PUBLISH_REJECTED", message)
 }
 
 pub(super) fn unroutable(exchange: &str, routing_key: &str) -> Error {
     let message = format!(
         "no queue is bound to `{routing_key}` at the exchange `{exchange}`: start the service that consumes these events so that it binds its queue, or set `allow_unroutable`"
     );
-    for_now("RELAYBUS_RABBITMQ_UNROUTABLE_MESSAGE", message)
+    retryable("RELAYBUS_RABBITMQ_UNROUTABLE_MESSAGE", message)
 }
 
 pub(super) fn unencodable(reason: &str) -> Error {
     let message = format!("the event cannot be written as a message: {reason}");
-    for_good("RELAYBUS_RABBITMQ_UNENCODABLE_EVENT", message)
+    permanent("RELAYBUS_RABBITMQ_UNENCODABLE_EVENT", message)
 }
 
 pub(super) fn limit_exceeded(message: String) -> Error {
-    for_good("RELAYBUS_RABBITMQ_AMQP_LIMIT_EXCEEDED", message)
-}
-
-fn for_now(code: &'static str, message: String) -> Error {
-    Error::Transport {
-        message,
-        code,
-        retryable: true,
-        source: None,
-    }
-}
-
-fn for_good(code: &'static str, message: String) -> Error {
-    Error::Transport {
-        message,
-        code,
-        retryable: false,
-        source: None,
-    }
+    permanent("RELAYBUS_RABBITMQ_AMQP_LIMIT_EXCEEDED", message)
 }

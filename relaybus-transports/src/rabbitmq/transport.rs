@@ -22,6 +22,7 @@ use super::settle::Settler;
 use super::topology::{Topology, name};
 use super::writer::Address;
 use crate::shared::background::{spawn, within};
+use crate::shared::subscription::subscribe_once;
 use crate::shared::wire::Wire;
 
 /// A transport that sends events to a RabbitMQ exchange and receives events from one queue.
@@ -57,8 +58,19 @@ impl RabbitMqTransport {
     }
 
     /// Like [`builder`](Self::builder), but calls `url` to get the URL before every connection attempt. Use this
-    /// for rotating passwords and OAuth 2 tokens, or to discover the nodes of a cluster. The transport replaces a
-    /// connection whose token has expired.
+    /// for rotating passwords and OAuth 2 tokens, or to discover the nodes of a cluster.
+    ///
+    /// When a token expires, RabbitMQ keeps the connection open, but rejects sends, declarations and binds. At the
+    /// first such rejection, the transport replaces the connection, and is not ready for one `reconnect_backoff`. The
+    /// route retries the rejected sends, and may repeat others that were in flight. A rejection for a missing
+    /// permission never closes the connection.
+    ///
+    /// - A consumer keeps its connection, and keeps receiving, until the function returns another token.
+    /// - With a fixed URL or `reconnect(false)`, the connection stays, and sends keep failing.
+    /// - A consumer first settles its current batch. While it holds a message during a database outage, it therefore
+    ///   cannot restore a deleted queue or binding.
+    /// - The transport recognizes an expiry by the broker's error text, which RabbitMQ truncates. Keep the names of the
+    ///   user, the virtual host, and each queue or exchange below 130 bytes together.
     pub fn builder_with<F>(url: impl Fn() -> F + Send + Sync + 'static) -> RabbitMqOptions
     where
         F: Future<Output = Result<String, BoxError>> + Send + 'static,
@@ -137,20 +149,15 @@ impl Transport for RabbitMqTransport {
         destinations: &'a [String],
         inbox: Inbox,
     ) -> BoxFuture<'a, Result<()>> {
-        Box::pin(self.0.unless_closed(async move {
-            let mut is_first = false;
-            let subscribe = || {
-                is_first = true;
-                self.0.subscribe(destinations, inbox)
-            };
-            self.0.consuming.get_or_try_init(subscribe).await?;
-            is_first.then_some(()).ok_or_else(|| {
-                Error::configuration(format!(
-                    "the transport `{}` consumes one queue and already has a subscription: list all destinations in one subscription",
-                    self.name()
-                ))
-            })
-        }))
+        let subscribe = self.0.subscribe(destinations, inbox);
+        let refusal = || {
+            format!(
+                "the transport `{}` consumes one queue and already has a subscription: list all destinations in one subscription",
+                self.name()
+            )
+        };
+        let once = subscribe_once(&self.0.consuming, subscribe, refusal);
+        Box::pin(self.0.unless_closed(once))
     }
 
     fn declare_wire_types(&self, names: &[WireType]) -> Result<ApplyWireTypes> {

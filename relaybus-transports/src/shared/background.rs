@@ -17,6 +17,11 @@ pub(crate) fn spawn<T: Send + 'static>(
     tokio::spawn(future)
 }
 
+#[cfg(feature = "nats")]
+pub(crate) fn now() -> tokio::time::Instant {
+    tokio::time::Instant::now()
+}
+
 pub(crate) async fn pause(duration: Duration) {
     tokio::time::sleep(duration).await;
 }

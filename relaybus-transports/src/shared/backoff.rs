@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+#[cfg(any(feature = "kafka", feature = "rabbitmq"))]
 use relaybus::{Error, Result};
 
 /// How much of a backoff delay is left to chance, so that replicas do not retry at the same moment.
@@ -41,6 +42,7 @@ impl Backoff {
     }
 
     /// Rejects delays that are zero or would decrease. `option` is the option's name for the error message.
+    #[cfg(any(feature = "kafka", feature = "rabbitmq"))]
     pub(crate) fn check(&self, option: &str) -> Result<()> {
         if self.next.is_zero() || self.next > self.max {
             return Err(Error::configuration(format!(

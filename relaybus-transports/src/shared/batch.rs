@@ -3,6 +3,7 @@
 //! After [`Batch::store`] has succeeded, each message is either stored or reported as invalid. The transport handles
 //! the invalid ones before it acknowledges the batch.
 
+use std::borrow::Borrow;
 use std::collections::HashMap;
 use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
@@ -35,7 +36,7 @@ struct Undecodable {
 impl Batch {
     /// Decodes messages in order. Undecodable ones are reported to the observers and get the error class `malformed`.
     pub(crate) fn decode<'m>(
-        messages: impl IntoIterator<Item = Message<'m>>,
+        messages: impl IntoIterator<Item = impl Borrow<Message<'m>>>,
         wire: &Wire,
         inbox: &Inbox,
         malformed: ErrorClass,
@@ -43,10 +44,11 @@ impl Batch {
         let mut batch = Self::default();
         let mut destination: Arc<str> = Arc::default();
         for (index, message) in messages.into_iter().enumerate() {
+            let message: &Message<'_> = message.borrow();
             if *destination != *message.destination {
                 destination = message.destination.as_ref().into();
             }
-            match wire.decode(&message) {
+            match wire.decode(message) {
                 Ok(event) => {
                     batch.events.push(Received::new(event, destination.clone()));
                     batch.places.push(index);

@@ -31,6 +31,24 @@ impl Invalid {
         }
     }
 
+    /// The headers that tell why and from where a message was dead-lettered.
+    #[cfg(any(feature = "kafka", feature = "nats"))]
+    pub(crate) fn headers<'h>(
+        &'h self,
+        topic: &'h str,
+        partition: &'h str,
+        offset: &'h str,
+    ) -> [(&'static str, &'h str); 6] {
+        [
+            ("relaybus-invalid-reason", &self.reason),
+            ("relaybus-source-topic", topic),
+            ("relaybus-source-partition", partition),
+            ("relaybus-source-offset", offset),
+            ("relaybus-error-name", self.class.name),
+            ("relaybus-error-code", self.class.code),
+        ]
+    }
+
     /// Describes a message that the inbox has rejected.
     pub(crate) fn refused(index: usize, error: &Error) -> Self {
         let class = ErrorClass {

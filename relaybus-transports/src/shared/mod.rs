@@ -3,6 +3,9 @@
 pub(crate) mod background;
 pub(crate) mod backoff;
 pub(crate) mod batch;
+pub(crate) mod error;
 pub(crate) mod gather;
 pub(crate) mod invalid;
+#[cfg(any(feature = "nats", feature = "rabbitmq"))]
+pub(crate) mod subscription;
 pub(crate) mod wire;

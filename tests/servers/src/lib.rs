@@ -16,6 +16,7 @@ pub mod kafka;
 mod machine;
 pub mod malformed_urls;
 pub mod mongodb;
+pub mod nats;
 pub mod pgbouncer;
 pub mod postgres;
 mod process;
@@ -42,4 +43,5 @@ pub const SERVICES: &[Service] = &[
     mongodb::SERVICE,
     kafka::SERVICE,
     rabbitmq::SERVICE,
+    nats::SERVICE,
 ];

@@ -47,7 +47,7 @@ pub fn free_port() -> Result<u16> {
     Err(last)
 }
 
-fn chance() -> u64 {
+pub(crate) fn chance() -> u64 {
     RandomState::new().hash_one(std::process::id())
 }
 

@@ -74,6 +74,11 @@ pub fn conda_with(package: &str, additions: &[String], version: &str) -> Result<
     })
 }
 
+/// Returns the Go compiler on `PATH`, or else installs one.
+pub(crate) fn go() -> Result<PathBuf> {
+    on_path("go").map_or_else(|| Ok(conda("go", "1.26")?.join("bin/go")), Ok)
+}
+
 /// Finds a program on `PATH`.
 pub fn on_path(program: &str) -> Option<PathBuf> {
     std::env::split_paths(&std::env::var_os("PATH")?)

@@ -1,6 +1,6 @@
 //! Two services exchange events through a real broker, while faults are injected into all three.
 //!
-//! `payments` (PostgreSQL) and `ledger` (SQLite) send each other numbered events, which a transactional handler
+//! `payments` (PostgreSQL or MongoDB) and `ledger` (SQLite) send each other numbered events, which a transactional handler
 //! records. Each service has two processes. In the end, both must have recorded every number once, in key order and
 //! with its trace context. The exceptions are events that are too large for the broker, which must be the services'
 //! only dead letters. One undecodable message is sent with each fault, and these must be the broker's only dead
@@ -12,6 +12,8 @@
 mod broker;
 mod harm;
 mod kafka;
+mod nats;
+mod payments;
 mod plan;
 mod rabbitmq;
 mod run;
@@ -20,6 +22,7 @@ mod verdict;
 
 pub use broker::Broker;
 pub use kafka::OnKafka;
+pub use nats::OnNats;
 pub use rabbitmq::OnRabbitMq;
-pub use run::run;
+pub use run::{run, run_on};
 pub use service::member;

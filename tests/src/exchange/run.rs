@@ -6,14 +6,15 @@ use std::time::{Duration, Instant};
 
 use relaybus::RelayBus;
 use relaybus::store::{DeliveryQuery, DeliveryStatus, EventStore};
-use relaybus_servers::{Folder, Process, postgres, variable};
-use relaybus_stores::{PostgresStore, SqliteStore};
+use relaybus_servers::{Folder, Process, Service, postgres, variable};
+use relaybus_stores::SqliteStore;
 
 use super::broker::{Broker, Result};
 use super::harm::ROUND;
+use super::payments::Payments;
 use super::plan::{LEDGER, PAYMENTS, booked, is_too_large, paid, publish};
-use super::service::{REPEATED, Site};
-use super::verdict::{Note, faults};
+use super::service::{NOTES, REPEATED, Site};
+use super::verdict::faults;
 
 const DEFAULT_EVENTS: i64 = 500;
 const EVENTS_A_ROUND: i64 = 25_000;
@@ -29,13 +30,24 @@ const MEMBERS: [&str; 4] = [LEDGER, PAYMENTS, LEDGER, PAYMENTS];
 /// # Cancel safety
 /// Dropping the future ends all processes.
 pub async fn run<B: Broker>(program: &Path) -> Result<String> {
+    run_on::<B>(program, postgres::SERVICE).await
+}
+
+/// Like [`run`], with `payments` on a new server of PostgreSQL or MongoDB.
+///
+/// # Errors
+/// As [`run`].
+///
+/// # Cancel safety
+/// As [`run`].
+pub async fn run_on<B: Broker>(program: &Path, database: Service) -> Result<String> {
     let events =
         variable("RELAYBUS_EXCHANGE_EVENTS").map_or(Ok(DEFAULT_EVENTS), |count| count.parse())?;
-    let (folder, postgres) = (Folder::new("exchange")?, (postgres::SERVICE.start)()?);
+    let (folder, database) = (Folder::new("exchange")?, (database.start)()?);
     let broker = B::start().await?;
     let site = Site {
         broker: broker.address(),
-        postgres: postgres.address().to_owned(),
+        database: database.address().to_owned(),
         folder: folder.path().to_owned(),
     };
     let mut run = Run::start(program, site, broker).await?;
@@ -60,7 +72,7 @@ pub(super) struct Run<B> {
     pub(super) broker: B,
     pub(super) site: Site,
     /// These two buses are never started. The test uses them to publish and to query.
-    payments: RelayBus<PostgresStore>,
+    payments: Payments,
     ledger: RelayBus<SqliteStore>,
     published: i64,
     /// The service and body of each undecodable message that was sent. `buried` has those that the broker
@@ -71,11 +83,9 @@ pub(super) struct Run<B> {
 
 impl<B: Broker> Run<B> {
     async fn start(program: &Path, site: Site, broker: B) -> Result<Self> {
-        let (payments, ledger) = (site.payments::<B>()?, site.ledger::<B>().await?);
-        payments.store().setup().await?;
+        let (payments, ledger) = (Payments::open::<B>(&site).await?, site.ledger::<B>().await?);
+        payments.setup().await?;
         ledger.store().setup().await?;
-        let table = "CREATE TABLE noted (place bigserial PRIMARY KEY, number bigint, trace text)";
-        sqlx::query(table).execute(payments.store().pool()).await?;
         let table = "CREATE TABLE noted (place INTEGER PRIMARY KEY, number INTEGER, trace TEXT)";
         ledger
             .transaction(async |tx| -> Result<_> {
@@ -154,9 +164,7 @@ impl<B: Broker> Run<B> {
         let (mut last, mut changed) = (0, Instant::now());
         while changed.elapsed() < PATIENCE {
             let noted: i64 = if service == PAYMENTS {
-                sqlx::query_scalar(COUNT)
-                    .fetch_one(self.payments.store().pool())
-                    .await?
+                self.payments.count().await?
             } else {
                 sqlx::query_scalar(COUNT)
                     .fetch_one(&mut *self.ledger.store().reader().await?)
@@ -208,17 +216,14 @@ impl<B: Broker> Run<B> {
 
     async fn unfinished(&self) -> Result<u64> {
         let both = [
-            self.payments.statistics().await?,
+            self.payments.any().statistics().await?,
             self.ledger.statistics().await?,
         ];
         Ok(both.iter().map(|one| one.pending + one.processing).sum())
     }
 
     async fn faults(&self) -> Result<Vec<String>> {
-        const NOTES: &str = "SELECT number, trace FROM noted ORDER BY place";
-        let of_payments: Vec<Note> = sqlx::query_as(NOTES)
-            .fetch_all(self.payments.store().pool())
-            .await?;
+        let of_payments = self.payments.notes().await?;
         let of_ledger = sqlx::query_as(NOTES)
             .fetch_all(&mut *self.ledger.store().reader().await?)
             .await?;

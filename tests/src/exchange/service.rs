@@ -14,17 +14,19 @@ use relaybus::store::EventStore;
 use relaybus::trace::{TRACEPARENT, TraceContext, TraceSpan, Tracer, trace_context_of};
 use relaybus::transport::ReceiveOutcome;
 use relaybus::{DispatcherOptions, Envelope, Error, Event, RelayBus, Route, consumer, handlers};
-use relaybus_stores::{PostgresStore, SqliteStore};
+use relaybus_stores::SqliteStore;
 use rustix::process::{Signal, getpid, kill_process};
-use sqlx::{PgConnection, SqliteConnection};
+use sqlx::SqliteConnection;
 use tokio::signal::unix::{SignalKind, signal};
 
 use super::broker::{Broker, Result};
+use super::payments::Payments;
 use super::plan::{Booked, LEDGER, PAYMENTS, Paid, SEND_SPAN};
 
 /// The line that a process prints when its inbox receives a duplicate.
 pub(super) const REPEATED: &str = "repeated";
-const NOTE: &str = "INSERT INTO noted (number, trace) VALUES ($1, $2)";
+pub(super) const NOTES: &str = "SELECT number, trace FROM noted ORDER BY place";
+pub(super) const NOTE: &str = "INSERT INTO noted (number, trace) VALUES ($1, $2)";
 
 /// Runs a process of a service until `SIGTERM`. The arguments are those after the broker's name.
 ///
@@ -34,17 +36,17 @@ const NOTE: &str = "INSERT INTO noted (number, trace) VALUES ($1, $2)";
 /// # Cancel safety
 /// This is the process's main future, so it is never cancelled.
 pub async fn member<B: Broker>(arguments: &[String]) -> Result {
-    let [service, broker, postgres, folder] = arguments else {
+    let [service, broker, database, folder] = arguments else {
         return Err("this program is started by the test of the exchange".into());
     };
     let site = Site {
         broker: broker.clone(),
-        postgres: postgres.clone(),
+        database: database.clone(),
         folder: folder.into(),
     };
     let mut asked = signal(SignalKind::terminate())?;
     let bus = match service.as_str() {
-        PAYMENTS => site.payments::<B>()?.any(),
+        PAYMENTS => Payments::open::<B>(&site).await?.any(),
         _ => site.ledger::<B>().await?.any(),
     };
     let working = async {
@@ -63,7 +65,8 @@ pub async fn member<B: Broker>(arguments: &[String]) -> Result {
 /// The server addresses and the folder of one test run.
 pub(super) struct Site {
     pub(super) broker: String,
-    pub(super) postgres: String,
+    /// The URL of the database of `payments`.
+    pub(super) database: String,
     pub(super) folder: PathBuf,
 }
 
@@ -71,7 +74,7 @@ impl Site {
     pub(super) fn command<B: Broker>(&self, program: &Path, service: &str) -> Command {
         let mut command = Command::new(program);
         command
-            .args([B::NAME, service, &self.broker, &self.postgres])
+            .args([B::NAME, service, &self.broker, &self.database])
             .arg(&self.folder);
         command
     }
@@ -82,25 +85,16 @@ impl Site {
         self.folder.join(format!("{service}.trap"))
     }
 
-    pub(super) fn payments<B: Broker>(&self) -> Result<RelayBus<PostgresStore>> {
-        let store = PostgresStore::builder(&self.postgres).build()?;
-        let builder = self.builder::<B, Paid, _>(store, PAYMENTS, LEDGER)?;
-        Ok(builder
-            .handlers(handlers![settle])
-            .leave_out(["ledger.book"])
-            .build()?)
-    }
-
     pub(super) async fn ledger<B: Broker>(&self) -> Result<RelayBus<SqliteStore>> {
         let store = SqliteStore::open(self.folder.join("ledger.db")).await?;
         let builder = self.builder::<B, Booked, _>(store, LEDGER, PAYMENTS)?;
         Ok(builder
             .handlers(handlers![book])
-            .leave_out(["payments.settle"])
+            .leave_out(["payments.settle", "payments.settle-on-mongodb"])
             .build()?)
     }
 
-    fn builder<B: Broker, Sent: Event, S: EventStore>(
+    pub(super) fn builder<B: Broker, Sent: Event, S: EventStore>(
         &self,
         store: S,
         service: &str,
@@ -129,16 +123,6 @@ impl Site {
 
 #[consumer(Paid, id = "ledger.book", transactional)]
 async fn book(event: Envelope<Paid>, tx: &mut SqliteConnection) -> Result {
-    sqlx::query(NOTE)
-        .bind(event.payload.number)
-        .bind(event.headers.get(TRACEPARENT))
-        .execute(tx)
-        .await?;
-    Ok(())
-}
-
-#[consumer(Booked, id = "payments.settle", transactional)]
-async fn settle(event: Envelope<Booked>, tx: &mut PgConnection) -> Result {
     sqlx::query(NOTE)
         .bind(event.payload.number)
         .bind(event.headers.get(TRACEPARENT))

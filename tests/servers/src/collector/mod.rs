@@ -14,7 +14,6 @@ use crate::tools;
 
 /// The collector's version, as in `go.mod`.
 const VERSION: &str = "0.165";
-const GO: &str = "1.26";
 
 /// A running collector.
 #[derive(Debug)]
@@ -70,10 +69,7 @@ fn settings(address: &str) -> String {
 
 fn build(program: &str) -> Result<PathBuf> {
     let tool = tools::once(&format!("collector-{program}-{VERSION}"), |tool| {
-        let go = match tools::on_path("go") {
-            Some(go) => go,
-            None => tools::conda("go", GO)?.join("bin/go"),
-        };
+        let go = tools::go()?;
         fs::create_dir(tool)?;
         run(Command::new(go)
             .args(["build", "-C"]).arg(Path::new(env!("CARGO_MANIFEST_DIR")).join("src/collector"))

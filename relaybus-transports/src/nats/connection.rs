@@ -1,0 +1,223 @@
+//! The connection to NATS, and requests on it. The client reconnects by itself.
+
+use std::future::ready;
+use std::panic::AssertUnwindSafe;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use async_nats::connection::State;
+use async_nats::{
+    AuthError, Client, ConnectError, ConnectErrorKind, ConnectOptions, Event, HeaderMap, Request,
+    RequestErrorKind,
+};
+use futures_util::FutureExt;
+use relaybus::__private::Escaped;
+use relaybus::{Error, Result};
+use tokio::sync::Notify;
+use tokio_util::sync::CancellationToken;
+
+use super::credentials::Credentials;
+use super::error::{closed, unavailable, unencodable};
+use super::options::NatsOptions;
+use super::servers::Servers;
+use crate::shared::background::{lock, within};
+use crate::shared::wire::Wire;
+
+pub(super) const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
+/// The client leaves a frozen server after three intervals, which its default would make three minutes.
+const PING_INTERVAL: Duration = Duration::from_secs(5);
+/// A crash of an older server can destroy a stream.
+const OLDEST_SAFE_VERSION: [u64; 3] = [2, 10, 23];
+
+pub(super) struct Connection {
+    pub(super) options: NatsOptions,
+    pub(super) wire: Wire,
+    /// Cancelled when the transport begins to close. Readers then finish their batches.
+    pub(super) closing: CancellationToken,
+    pub(super) disconnected: Notify,
+    servers: Servers,
+    credentials: Credentials,
+    client: Mutex<Option<Client>>,
+    /// The server reports a denied permission only in an event. The request itself times out.
+    last_error: Mutex<Option<String>>,
+}
+
+impl Connection {
+    pub(super) fn new(options: NatsOptions) -> Result<Self> {
+        let servers = Servers::parse(&options.urls)?;
+        Ok(Self {
+            credentials: Credentials::new(&options, servers.login.clone())?,
+            servers,
+            wire: Wire::new(options.codec.clone()),
+            options,
+            closing: CancellationToken::new(),
+            disconnected: Notify::new(),
+            client: Mutex::default(),
+            last_error: Mutex::default(),
+        })
+    }
+
+    pub(super) async fn connect(self: &Arc<Self>) -> Result<()> {
+        self.wire.settle();
+        if lock(&self.client).is_some() {
+            return Ok(());
+        }
+        // rustls panics if the application compiles two crypto providers and installs neither.
+        let connecting = self.client_options().connect(&self.servers.addresses[..]);
+        let connecting = AssertUnwindSafe(connecting).catch_unwind();
+        let client = (self.closing.run_until_cancelled(connecting).await)
+            .ok_or_else(closed)?
+            .map_err(|_| Error::configuration("the NATS client panicked while connecting: if the panic names rustls, call `CryptoProvider::install_default` at startup"))?
+            .map_err(|error| self.cannot_connect(&error))?;
+        warn_if_old(&client.server_info().version);
+        let mut slot = lock(&self.client);
+        if self.closing.is_cancelled() {
+            return Err(closed());
+        }
+        slot.get_or_insert(client);
+        Ok(())
+    }
+
+    fn client_options(self: &Arc<Self>) -> ConnectOptions {
+        let (credentials, connection) = (self.credentials.clone(), Arc::downgrade(self));
+        let answer =
+            move |nonce: Vec<u8>| ready(credentials.answer(&nonce).map_err(AuthError::new));
+        let mut options = ConnectOptions::with_auth_callback(answer)
+            .name(self.options.group.as_deref().unwrap_or("relaybus"))
+            .ping_interval(PING_INTERVAL)
+            .connection_timeout(REQUEST_TIMEOUT)
+            .max_reconnects(None)
+            .event_callback(move |event| {
+                if let Some(connection) = connection.upgrade() {
+                    connection.note(event);
+                }
+                ready(())
+            });
+        if let Some(file) = self.options.ca_file.clone() {
+            options = options.add_root_certificates(file).require_tls(true);
+        }
+        if let Some((certificate, key)) = self.options.identity.clone() {
+            options = options
+                .add_client_certificate(certificate, key)
+                .require_tls(true);
+        }
+        options
+    }
+
+    fn note(&self, event: Event) {
+        match event {
+            Event::Connected => *lock(&self.last_error) = None,
+            Event::Disconnected => self.disconnected.notify_waiters(),
+            Event::ServerError(error) => *lock(&self.last_error) = Some(error.to_string()),
+            Event::ClientError(error) => *lock(&self.last_error) = Some(error.to_string()),
+            _ => {}
+        }
+    }
+
+    fn cannot_connect(&self, error: &ConnectError) -> Error {
+        let failure = format!(
+            "cannot connect to NATS at `{}` ({error})",
+            self.servers.names()
+        );
+        // The client reports a failed handshake as an I/O error.
+        let is_tls =
+            ["certificate", "fatal alert", "private key"].map(|word| failure.contains(word));
+        let advice = match error.kind() {
+            ConnectErrorKind::Authentication | ConnectErrorKind::AuthorizationViolation => {
+                "check the credentials in the URL, `credentials_file` or `nkey`"
+            }
+            kind if kind == ConnectErrorKind::Tls || is_tls.contains(&true) => {
+                "check the server's TLS settings, `tls_ca_file` and `tls_identity`"
+            }
+            ConnectErrorKind::Configuration | ConnectErrorKind::ServerParse => "check the URLs",
+            _ => {
+                return unavailable(format!(
+                    "{failure}: check the URLs and that a server is running"
+                ));
+            }
+        };
+        Error::configuration(format!("{failure}: {advice}"))
+    }
+
+    /// Fails while disconnected, because the client would buffer every retry and send them all later.
+    pub(super) fn client(&self) -> Result<Client> {
+        let client = lock(&self.client).clone();
+        match client {
+            Some(client) if client.connection_state() == State::Connected => Ok(client),
+            None if self.closing.is_cancelled() => Err(closed()),
+            _ => Err(self.lost()),
+        }
+    }
+
+    /// Returns the response, or `None` if nothing on the server listens to `subject`.
+    pub(super) async fn request(
+        &self,
+        subject: &str,
+        headers: HeaderMap,
+        body: Vec<u8>,
+    ) -> Result<Option<async_nats::Message>> {
+        let disconnected = self.disconnected.notified();
+        let client = self.client()?;
+        let request = Request::new().headers(headers).payload(body.into());
+        let sending = client.send_request(subject.to_owned(), request.timeout(None));
+        let response = tokio::select! {
+            biased;
+            response = within(REQUEST_TIMEOUT, sending) => response,
+            () = disconnected => return Err(self.lost()),
+        };
+        match response.ok_or_else(|| self.silent(subject))? {
+            Ok(response) => Ok(Some(response)),
+            Err(error) => match error.kind() {
+                RequestErrorKind::NoResponders => Ok(None),
+                RequestErrorKind::MaxPayloadExceeded => Err(unencodable(
+                    subject,
+                    format!(
+                        "it exceeds {} bytes, so make it smaller or raise the server's `max_payload`",
+                        client.max_payload()
+                    ),
+                )),
+                _ => Err(self.lost()),
+            },
+        }
+    }
+
+    pub(super) fn lost(&self) -> Error {
+        let (servers, cause) = (self.servers.names(), self.cause());
+        unavailable(format!(
+            "not connected to NATS at `{servers}`{cause}: check the servers and the network"
+        ))
+    }
+
+    pub(super) fn silent(&self, subject: &str) -> Error {
+        unavailable(format!(
+            "NATS did not respond to `{subject}`{}: check the servers, and that this user may publish to that subject and subscribe to `_INBOX.>`",
+            self.cause()
+        ))
+    }
+
+    fn cause(&self) -> String {
+        let error = lock(&self.last_error);
+        error
+            .as_ref()
+            .map_or_else(String::new, |error| format!(" (last error: {error})"))
+    }
+
+    /// The client disconnects when its last clone is dropped, so this also ends the requests that hold one.
+    pub(super) fn end(&self) {
+        self.closing.cancel();
+        lock(&self.client).take();
+        self.disconnected.notify_waiters();
+    }
+}
+
+fn warn_if_old(version: &str) {
+    let numbers = version
+        .split(['.', '-'])
+        .map_while(|number| number.parse::<u64>().ok());
+    if numbers.lt(OLDEST_SAFE_VERSION) {
+        tracing::warn!(
+            version = %Escaped(version),
+            "a crash of this NATS server can destroy a stream: upgrade it to 2.10.23 or later"
+        );
+    }
+}

@@ -1,0 +1,157 @@
+//! Pulls and stores messages for as long as each one is the consumer's next delivery, and its own first.
+
+use std::pin::pin;
+use std::time::Duration;
+
+use async_nats::{Client, HeaderMap, StatusCode};
+use relaybus::Result;
+use relaybus::clock::Timestamp;
+use serde_json::json;
+
+use super::consumer::{Consumer, Progress};
+use super::error::unavailable;
+use super::message;
+use super::reader::{BATCH_BYTES, BATCH_SIZE, Delivery, Reader};
+use crate::shared::background::{lock, now, within};
+use crate::shared::gather::gather;
+
+const EXPIRY: Duration = Duration::from_secs(5);
+/// After a failure, a pull that ends early shows that the reader works again.
+const EXPIRY_AFTER_FAILURE: Duration = Duration::from_millis(500);
+
+impl Reader {
+    /// Pulls until a request expires or the order breaks. Returns whether this member stays active.
+    pub(super) async fn pull(&self, progress: &Progress) -> Result<bool> {
+        let connection = &*self.connection;
+        let mut disconnected = pin!(connection.disconnected.notified());
+        let client = connection.client()?;
+        // While a message is unacknowledged, no delivery may be stored. Pulling still lets the server forget the
+        // unacknowledged messages that the stream has lost.
+        let first = progress.deliveries.saturating_add(1);
+        let mut expected = (progress.unacknowledged == 0).then_some(first);
+        // All pulls share one subscription, because in a cluster the status that ends a pull can overtake its messages.
+        let reply = client.new_inbox();
+        let mut responses = client
+            .subscribe(reply.clone())
+            .await
+            .map_err(|_| connection.lost())?;
+        self.request_batch(&client, &reply).await?;
+        let (mut remaining, mut has_expired, mut verified) = (BATCH_SIZE, false, now());
+        while remaining > 0 {
+            let gathering = gather(&mut responses, BATCH_SIZE, |response| response.length);
+            let arrived = tokio::select! {
+                biased;
+                () = connection.closing.cancelled() => return Ok(false),
+                () = &mut disconnected => return Err(connection.lost()),
+                arrived = within(2 * EXPIRY, gathering) => arrived.unwrap_or_default(),
+            };
+            if arrived.is_empty() {
+                return Err(connection.silent(&self.pull_subject()));
+            }
+            let (deliveries, statuses): (Vec<_>, Vec<_>) = arrived
+                .into_iter()
+                .partition(|response| response.reply.is_some());
+            let mut batch = Vec::with_capacity(deliveries.len());
+            for (number, delivery) in deliveries.iter().map_while(first_delivery) {
+                if expected != Some(number) {
+                    break;
+                }
+                expected = number.checked_add(1);
+                batch.push(delivery);
+            }
+            if batch.len() < deliveries.len() {
+                // A gap or a redelivery. Of several members that pull at once, only one gets the first delivery. That
+                // member stays active and catches up.
+                self.settle(&batch, progress, &mut verified).await?;
+                return Ok(expected > Some(first));
+            }
+            remaining = remaining.saturating_sub(batch.len());
+            let unsent: Result<usize> = statuses.iter().map(unsent).sum();
+            has_expired |= statuses
+                .iter()
+                .any(|end| end.status == Some(StatusCode::TIMEOUT));
+            if let Ok(unsent) = unsent {
+                remaining = remaining.saturating_sub(unsent);
+                // The next batch arrives while the inbox stores this one.
+                if remaining == 0 && !has_expired {
+                    self.request_batch(&client, &reply).await?;
+                    remaining = BATCH_SIZE;
+                }
+            }
+            if unsent.is_ok() || !batch.is_empty() {
+                self.settle(&batch, progress, &mut verified).await?;
+            }
+            unsent?;
+        }
+        Ok(true)
+    }
+
+    async fn request_batch(&self, client: &Client, reply: &str) -> Result<()> {
+        let has_failed = lock(&self.problem).is_some();
+        let expiry = if has_failed {
+            EXPIRY_AFTER_FAILURE
+        } else {
+            EXPIRY
+        };
+        let max_bytes = BATCH_BYTES.max(2 * client.max_payload());
+        let request =
+            json!({ "batch": BATCH_SIZE, "max_bytes": max_bytes, "expires": expiry.as_nanos() });
+        let (subject, request) = (self.pull_subject(), request.to_string());
+        let sending = client.publish_with_reply(subject, reply.to_owned(), request.into());
+        sending.await.map_err(|_| self.connection.lost())
+    }
+
+    fn pull_subject(&self) -> String {
+        let Consumer { stream, name, .. } = &self.consumer;
+        format!("$JS.API.CONSUMER.MSG.NEXT.{stream}.{name}")
+    }
+}
+
+/// Returns how many of the requested messages an ended pull did not deliver.
+fn unsent(end: &async_nats::Message) -> Result<usize> {
+    let count = end
+        .headers
+        .as_ref()
+        .and_then(|headers| headers.get("Nats-Pending-Messages"));
+    count
+        .and_then(|count| count.as_str().parse().ok())
+        .ok_or_else(|| {
+            unavailable(format!(
+                "NATS ended a pull with `{} {}`: check the consumer if the error persists",
+                end.status.unwrap_or_default(),
+                end.description.as_deref().unwrap_or("No Responders")
+            ))
+        })
+}
+
+/// Returns a first delivery with its consumer sequence number, and `None` for a redelivery.
+fn first_delivery(response: &async_nats::Message) -> Option<(u64, Delivery)> {
+    let ack_subject = response.reply.as_ref()?.to_string();
+    // The second format of this subject has two more tokens in front, and may have more at the end.
+    let skipped = if ack_subject.split('.').count() == 9 {
+        4
+    } else {
+        6
+    };
+    let mut tokens = ack_subject.split('.').skip(skipped);
+    let mut next = || tokens.next()?.parse::<u64>().ok();
+    let (1, sequence, number, nanoseconds) = (next()?, next()?, next()?, next()?) else {
+        return None;
+    };
+    let headers = response.headers.iter().flat_map(HeaderMap::iter);
+    let headers = headers.flat_map(|(name, values)| {
+        values
+            .iter()
+            .map(move |value| (name.as_ref(), value.as_ref()))
+    });
+    let time = Timestamp::from_micros((nanoseconds / 1000).cast_signed());
+    let body = response.payload.to_vec();
+    let message = message::read(&response.subject, sequence, time, headers.collect(), body);
+    Some((
+        number,
+        Delivery {
+            message,
+            ack_subject,
+        },
+    ))
+}

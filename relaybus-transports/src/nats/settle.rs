@@ -1,0 +1,126 @@
+//! Stores a batch, dead-letters its invalid messages, and only then acknowledges it.
+
+use std::time::Duration;
+
+use async_nats::HeaderMap;
+use relaybus::__private::Escaped;
+use relaybus::Result;
+use relaybus::codec::{Binding, Message};
+use tokio::time::Instant;
+
+use super::consumer::{Consumer, Progress};
+use super::error::{INVALID_MESSAGE, unavailable};
+use super::message::write_headers;
+use super::reader::{Delivery, POLL_INTERVAL, Reader};
+use super::subject;
+use crate::shared::background::{now, pause};
+use crate::shared::backoff::Backoff;
+use crate::shared::batch::Batch;
+use crate::shared::invalid::Invalid;
+
+const RETRIES: Backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(5));
+const ACK: &str = "+ACK";
+
+impl Reader {
+    /// Retries until the batch is stored or the transport closes. `verified` is when the consumer was last known to be
+    /// the one that `progress` describes.
+    pub(super) async fn settle(
+        &self,
+        deliveries: &[Delivery],
+        progress: &Progress,
+        verified: &mut Instant,
+    ) -> Result<()> {
+        let connection = &*self.connection;
+        let messages = deliveries.iter().map(|delivery| &delivery.message);
+        let batch = Batch::decode(messages, &connection.wire, &self.inbox, INVALID_MESSAGE);
+        let mut backoff = RETRIES;
+        while let Err(error) = self.store(&batch, deliveries).await {
+            self.report(Some(&error));
+            let wait = pause(backoff.next_wait());
+            connection
+                .closing
+                .run_until_cancelled(wait)
+                .await
+                .ok_or(error)?;
+        }
+        self.report(None);
+        // In a recreated stream, the same sequence numbers belong to other messages.
+        if !deliveries.is_empty() && now() - *verified > POLL_INTERVAL {
+            let current = self.consumer.progress(connection).await?;
+            if current.is_none_or(|(current, _)| current.created != progress.created) {
+                return Err(unavailable(
+                    "the consumer was deleted, so the stream will be read again",
+                ));
+            }
+            *verified = now();
+        }
+        self.acknowledge(deliveries).await
+    }
+
+    async fn store(&self, batch: &Batch, deliveries: &[Delivery]) -> Result<()> {
+        for invalid in batch.store(&self.inbox).await? {
+            self.dead_letter(&deliveries[invalid.index].message, &invalid)
+                .await?;
+        }
+        Ok(())
+    }
+
+    async fn dead_letter(&self, message: &Message<'_>, invalid: &Invalid) -> Result<()> {
+        let Consumer { group, stream, .. } = &self.consumer;
+        let sequence = message.position.map_or(0, |at| at.offset).to_string();
+        // Members that copy the same message at once produce one dead letter. The time tells recreated streams apart.
+        let time = message.timestamp.map_or(0, |time| time.as_millis());
+        let place = format!("{sequence}-{time}");
+        let reasons = invalid.headers(&message.destination, "0", &sequence);
+        let explained = |mut copy: Message<'_>| {
+            copy.headers
+                .retain(|(name, _)| reasons.iter().all(|(own, _)| own != name));
+            let copy = reasons
+                .iter()
+                .fold(copy, |copy, (name, value)| copy.with_header(name, value));
+            write_headers(&copy, [group, stream, &place])
+        };
+        let (target, body) = (subject::of_dead_letters(group), message.body.as_deref());
+        // A copy that is too large loses its own headers first, and then the reason.
+        let copies = [
+            explained(message.clone()),
+            explained(Message::new(Binding::Nats)),
+            HeaderMap::new(),
+        ];
+        let mut sent = Ok(());
+        for headers in copies {
+            sent = self
+                .connection
+                .append(&target, headers, body.unwrap_or_default())
+                .await;
+            if !sent.as_ref().is_err_and(|error| !error.is_retryable()) {
+                break;
+            }
+        }
+        sent.inspect(|()| {
+            tracing::warn!(
+                stream = %Escaped(stream),
+                sequence,
+                reason = %Escaped(&invalid.reason),
+                "copied an invalid NATS message to the dead-letter subject"
+            );
+        })
+    }
+
+    /// Waits only for the last acknowledgement. If an earlier one is lost, a member catches up.
+    async fn acknowledge(&self, deliveries: &[Delivery]) -> Result<()> {
+        let Some((last, others)) = deliveries.split_last() else {
+            return Ok(());
+        };
+        let connection = &*self.connection;
+        let client = connection.client()?;
+        for delivery in others {
+            let sending = client.publish(delivery.ack_subject.clone(), ACK.into());
+            sending.await.map_err(|_| connection.lost())?;
+        }
+        let response = connection.request(&last.ack_subject, HeaderMap::new(), ACK.into());
+        response.await?.map(drop).ok_or_else(|| {
+            unavailable("the consumer was deleted or has no leader: check the cluster if the error persists")
+        })
+    }
+}
