@@ -40,6 +40,7 @@ page!(catalogs, include_str!("../docs/catalogs.md"));
 page!(brokers, include_str!("../docs/brokers.md"));
 page!(kafka, include_str!("../docs/transports/kafka.md"));
 page!(rabbitmq, include_str!("../docs/transports/rabbitmq.md"));
+page!(nats, include_str!("../docs/transports/nats.md"));
 page!(sqlite, include_str!("../docs/stores/sqlite.md"));
 page!(postgres, include_str!("../docs/stores/postgres.md"));
 page!(clients, include_str!("../docs/stores/clients.md"));

@@ -51,7 +51,7 @@
 //! register it. [Concepts](docs::concepts) describes the guarantees and their limits.
 //!
 //! `MemoryStore` is for tests. For production, the `relaybus-stores` crate provides SQLite, PostgreSQL and MongoDB
-//! stores. `relaybus-transports` connects the bus to Kafka and RabbitMQ, and `relaybus-testing` has test utilities.
+//! stores. `relaybus-transports` connects the bus to Kafka, RabbitMQ and NATS, and `relaybus-testing` has test utilities.
 //!
 //! # Features
 //!

@@ -54,6 +54,8 @@ page!(Brokers, include_str!("../../docs/brokers.md"));
 page!(RabbitMq, include_str!("../../docs/transports/rabbitmq.md"));
 #[cfg(feature = "brokers")]
 page!(Kafka, include_str!("../../docs/transports/kafka.md"));
+#[cfg(feature = "brokers")]
+page!(Nats, include_str!("../../docs/transports/nats.md"));
 page!(Inside, include_str!("../../docs/inside.md"));
 #[cfg(feature = "mongodb")]
 page!(Mongodb, include_str!("../../docs/stores/mongodb.md"));

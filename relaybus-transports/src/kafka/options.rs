@@ -220,8 +220,12 @@ impl KafkaOptions {
 
     /// Sets a librdkafka property, such as `client.id`, for both the producers and the consumer.
     ///
-    /// You cannot override the properties that the delivery guarantees depend on. The transport keeps its own value
-    /// for those and logs a warning.
+    /// You cannot override the properties that the delivery guarantees depend on: `acks`, `retries`,
+    /// `enable.idempotence`, `enable.gapless.guarantee`, `message.timeout.ms`, the producer's `message.max.bytes`,
+    /// `delivery.report.only.error`, `transactional.id`, `enable.partition.eof`, `enable.auto.commit`,
+    /// `enable.auto.offset.store`, `auto.offset.reset` and, with the new group protocol, the consumer's
+    /// `statistics.interval.ms`. The transport ignores any other value and logs a warning. Set `max.in.flight` and
+    /// `group.id` with the methods `max_in_flight` and `group`.
     pub fn set(mut self, name: impl Into<String>, value: impl Into<String>) -> Self {
         self.settings.all.push((name.into(), value.into()));
         self

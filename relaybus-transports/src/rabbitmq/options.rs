@@ -166,6 +166,15 @@ impl RabbitMqOptions {
     /// Sets how many times the broker redelivers a message whose consumer crashed or disconnected without
     /// acknowledging it. After that, the broker dead-letters the message. Defaults to 10, or to 100 with
     /// `ordered_batches`. You cannot change this option for an existing queue.
+    ///
+    /// In an ordered group, a node's shutdown can count once per standby. If the limit is below 100, the transport
+    /// therefore limits how many members subscribe at a time. It allows a third of the limit, which is three members
+    /// for a limit of 10, and it allows two members if the limit is 2 to 5. The other members wait until a subscriber
+    /// leaves. If all subscribers are lost at once, a waiting member needs a few more seconds to take over than a
+    /// standby would.
+    ///
+    /// With a limit of 100 or more, or with an `existing_queue`, every member subscribes. Keep the number of members
+    /// below the queue's delivery limit yourself.
     pub fn delivery_limit(mut self, returns: u32) -> Self {
         self.delivery_limit = Some(returns);
         self
