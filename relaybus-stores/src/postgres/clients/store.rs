@@ -151,11 +151,11 @@ impl<P: PgClientPool> EventStore for ClientStore<P> {
     }
 
     fn fault_in(&self, error: &(dyn Error + 'static)) -> Option<StoreFault> {
-        let link = &self.store.inner.link;
+        let (link, login) = (&self.store.inner.link, &self.store.inner.login);
         let code: Option<String> = P::sqlstate(error).or_else(|| sqlstate_of_cause(error));
         let stale = link
             .stale
-            .fault_of(code.as_deref(), error, &self.pool, P::__close_idle);
+            .fault_of(code.as_deref(), error, login, &self.pool, P::__close_idle);
         stale.or_else(|| link.read_only.fault_of(&code?))
     }
 

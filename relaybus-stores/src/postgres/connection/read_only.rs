@@ -176,7 +176,7 @@ async fn count_read_only(link: &ServerLink, pools: &[PgPool], close: bool) -> us
 }
 
 /// Whether a new connection can write, or `None` if none could be opened and queried in time.
-async fn can_write(options: &PgConnectOptions) -> Option<bool> {
+pub(super) async fn can_write(options: &PgConnectOptions) -> Option<bool> {
     let mut connection = timeout(SERVER_TIMEOUT, options.connect()).await?.ok()?;
     let result = timeout(SERVER_TIMEOUT, is_read_only(&mut connection)).await?;
     let _ = timeout(SERVER_TIMEOUT, connection.close()).await;

@@ -23,6 +23,8 @@ const TABLES: &str = "DROP TABLE IF EXISTS customers CASCADE; DROP TYPE IF EXIST
     CREATE TABLE customers (id int, name varchar(20), mood mood); INSERT INTO customers VALUES (1, 'a', 'calm')";
 const SELECT: &str = "SELECT * FROM customers WHERE mood = $1";
 const INSERT: &str = "INSERT INTO customers (mood) VALUES ($1)";
+const STALE_PLAN: &str =
+    "DO $$ BEGIN RAISE 'cached plan must not change result type' USING ERRCODE = '0A000'; END $$";
 const REPLACE_TYPE: &str = "ALTER TYPE mood RENAME TO old_mood; CREATE TYPE mood AS ENUM ('calm'); \
     ALTER TABLE customers ALTER mood TYPE mood USING mood::text::mood";
 
@@ -204,6 +206,7 @@ async fn lasting_errors_count<C: Tested>() {
         ),
         ("SELECT wrong FROM customers WHERE mood = $1", 3),
         ("SELECT wrong($1)", 3),
+        ("SELECT wrong_shop_errors($1)", 3),
         // A replaced type causes the same error, so three attempts are free.
         ("SELECT id AS wrong FROM customers WHERE id = $1::mood", 6),
     ] {
@@ -295,28 +298,46 @@ async fn no_migration_costs_an_event_on_a_supplied_pool() {
     cost_no_event::<Sqlx09>(CASES, FORMS, true).await;
 }
 
-/// Each replacement makes the pool open a connection for the next call.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_lasting_error_replaces_the_connections_at_a_limited_rate() {
+async fn a_lasting_stale_plan_replaces_the_connections_at_a_limited_rate() {
+    let (lab, began) = (Lab::<Sqlx09>::open(Route::Direct).await, Instant::now());
+    let used = backends_while_failing(lab.bus.store(), STALE_PLAN, 60).await;
+    let allowed = 22 + began.elapsed().as_secs() as usize / 10;
+    assert!((2..=allowed).contains(&used), "{used}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_wrong_statement_replaces_the_connections_only_a_few_times() {
     let lab = Lab::<Sqlx09>::open(Route::Direct).await;
-    let (began, pool) = (Instant::now(), lab.bus.store().pool());
+    let used = backends_while_failing(lab.bus.store(), "SELECT 1 = true", 40).await;
+    assert!((2..=6).contains(&used), "{used}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn connections_are_kept_while_no_new_one_can_be_opened() {
+    let lab = Lab::<Sqlx09>::open(Route::Direct).await;
+    let pool = ::sqlx_0_9::PgPool::connect(&lab.url).await.unwrap();
+    let options = pool.connect_options().as_ref().clone();
+    pool.set_connect_options(options.database("missing"));
+    let store = PostgresStore::with_pool(pool).build().unwrap();
+    assert_eq!(backends_while_failing(&store, STALE_PLAN, 10).await, 1);
+}
+
+/// Reports the error of `sql` repeatedly, and returns how many connections that took. A replacement adds one.
+async fn backends_while_failing(store: &PostgresStore, sql: &'static str, times: usize) -> usize {
     let mut backends: HashSet<i32> = HashSet::new();
-    for _ in 0..60 {
-        let mut connection = pool.acquire().await.unwrap();
+    for _ in 0..times {
+        let mut connection = store.pool().acquire().await.unwrap();
         let backend = ::sqlx_0_9::query_scalar("SELECT pg_backend_pid()");
         backends.insert(backend.fetch_one(&mut *connection).await.unwrap());
-        let wrong = ::sqlx_0_9::raw_sql("SELECT 1 = true").execute(&mut *connection);
+        let wrong = ::sqlx_0_9::raw_sql(sql).execute(&mut *connection);
         let error = wrong.await.unwrap_err();
         connection.return_to_pool().await;
-        assert!(lab.bus.store().fault_in(&error).is_some());
+        assert!(store.fault_in(&error).is_some());
         // sleep: a replacement is delayed, and one that the limit forbids gives no signal.
         tokio::time::sleep(Duration::from_millis(110)).await;
     }
-    let allowed: u64 = 22 + began.elapsed().as_secs() / 10;
-    assert!(
-        (2..=allowed).contains(&(backends.len() as u64)),
-        "{backends:?}"
-    );
+    backends.len()
 }
 
 /// PgBouncer shares a prepared statement among its clients, so a new client connection gets the stale one too.
