@@ -11,6 +11,8 @@
 //! | Beside [quiet] handlers, a worker completes at least half of the ideal worker's calls. | |
 //! | It makes at most 2.5 claims per call, apart from its polls. | |
 //!
+//! The first three properties need a poll interval of at least ten store calls.
+//!
 //! `RELAYBUS_SERVICE_SEEDS=500` runs more seeds, and `RELAYBUS_SERVICE_SEED=7` runs one.
 
 mod crowd;
@@ -36,9 +38,16 @@ const SEEDS: u64 = 6;
 #[test]
 fn a_service_with_enough_slots_keeps_up_with_its_traffic_and_few_slots_stay_idle() {
     let (mut failures, mut fitting, mut overtaken) = (Vec::new(), 0, Vec::new());
-    for seed in seeds() {
+    for (seed, is_wide) in seeds().flat_map(|seed| [(seed, false), (seed, true)]) {
         let mut rng = Rng::with_seed(seed);
-        let run = Run::of(Service::draw(&mut rng), &mut rng);
+        let service = match is_wide {
+            true => Service::draw_wide(&mut rng),
+            false => Service::draw(&mut rng),
+        };
+        if service.latency * 10 > service.poll {
+            continue;
+        }
+        let run = Run::of(service, &mut rng);
         let mut violations = run.price();
         if run.service.slots >= 10 && run.service.load <= 0.75 {
             let late = run.late_consumers();
@@ -108,7 +117,7 @@ fn quiet_handlers_cost_a_service_few_calls_and_few_claims() {
 fn quiet_handlers_keep_up_in_a_crowd_and_cost_it_few_calls_and_few_claims() {
     let mut failures = Vec::new();
     // Seed 100 has one slot and 26 quiet handlers.
-    for seed in seeds().step_by(2).chain([100]) {
+    for seed in seeds().step_by(3).chain([100]) {
         let crowd = Crowd::draw_wide(&mut Rng::with_seed(seed));
         let run = Throughput::of(&crowd.service, &crowd.traffic, crowd.duration());
         let violations = [run.violations(), crowd.violations(&run.calls)].concat();

@@ -1,11 +1,12 @@
 //! Generates *quiet* handlers, which are idle or almost idle, and the settings under which they cost the most: few slots, a
 //! short poll and a slow store. Each quiet handler has its own event type, so a worker must ask for its deliveries separately.
 
+use std::iter::zip;
 use std::time::Duration;
 
 use fastrand::Rng;
 
-use super::service::{Consumer, Kind, Service, Stream, pick};
+use super::service::{Consumer, Delivery, Kind, Service, Stream, pick};
 use super::throughput::Throughput;
 use crate::kit::{ms, secs};
 
@@ -55,15 +56,11 @@ impl Service {
 #[test]
 fn five_backlogs_on_five_slots_make_few_claims_beside_quiet_handlers() {
     let (mut service, mut rng) = (empty(5, secs(1), ms(8)), Rng::with_seed(1));
-    for index in 0..5 {
+    for _ in 0..5 {
         service.add_handler(secs(2), 1.0, None);
-        service.consumers[index].spread = 0.3;
     }
     service.add_quiet(20, 0.0, &mut rng);
-    let mut traffic = service.traffic_for(90.0, &mut rng);
-    for one in traffic.iter_mut().filter(|one| one.consumer < 5) {
-        one.published = Duration::ZERO;
-    }
+    let traffic = with_backlogs(&mut service, 5, 90.0, &mut rng);
     assert_close_to(&Throughput::of(&service, &traffic, secs(90)), 219, 1.27);
 }
 
@@ -76,6 +73,42 @@ fn two_handlers_on_two_slots_keep_up_beside_quiet_handlers() {
     service.add_quiet(22, 0.0, &mut rng);
     let traffic = service.traffic_for(90.0, &mut rng);
     assert_close_to(&Throughput::of(&service, &traffic, secs(90)), 304, 2.69);
+}
+
+/// A turn among all handlers would take 20 s. In virtual time, a run ends every 2.5 s on average.
+#[test]
+fn a_quick_handler_with_steady_work_is_not_treated_as_quiet_in_a_crowd() {
+    let (mut service, mut rng) = (empty(4, secs(1), ms(5)), Rng::with_seed(0));
+    for _ in 0..12 {
+        service.add_handler(secs(10), 0.07, None);
+    }
+    service.add_handler(ms(5), 1.0, None);
+    let traffic = with_backlogs(&mut service, 12, 300.0, &mut rng);
+    let run = Throughput::of(&service, &traffic, secs(300));
+    let quick = zip(&traffic, &run.calls).filter(|(one, _)| one.consumer == 12);
+    let prompt = quick.filter(|(one, calls)| {
+        calls
+            .iter()
+            .any(|call| call.start < one.published + secs(5))
+    });
+    assert!(prompt.count() > 200);
+}
+
+/// Generates traffic in which the first `count` handlers get all their events at once, and have calls of varying length.
+fn with_backlogs(
+    service: &mut Service,
+    count: usize,
+    seconds: f64,
+    rng: &mut Rng,
+) -> Vec<Delivery> {
+    for one in &mut service.consumers[..count] {
+        one.spread = 0.3;
+    }
+    let mut traffic = service.traffic_for(seconds, rng);
+    for one in traffic.iter_mut().filter(|one| one.consumer < count) {
+        one.published = Duration::ZERO;
+    }
+    traffic
 }
 
 fn empty(slots: usize, poll: Duration, latency: Duration) -> Service {
