@@ -67,10 +67,12 @@ impl Endpoint {
     /// Returns the endpoint with the application's current URL, if that has another token than `link`.
     pub(super) async fn renewed(&self, link: &Link) -> Result<Self> {
         let list: String = self.urls().await?;
-        for url in urls_in(&list) {
-            if self.parse(url)?.authority.userinfo.password == link.token {
-                return Err(unavailable("the URL still has the expired token"));
-            }
+        let uris = urls_in(&list).into_iter().flat_map(|url| self.parse(url));
+        let tokens = Vec::from_iter(uris.map(|uri| uri.authority.userinfo.password));
+        if tokens.is_empty() || tokens.contains(&link.token) {
+            return Err(unavailable(
+                "the URL is not valid, or still has the expired token",
+            ));
         }
         let (url, tls) = (Url::Fixed(list), self.tls.clone());
         Ok(Self { url, tls })
