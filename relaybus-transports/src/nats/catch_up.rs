@@ -13,9 +13,14 @@ use super::reader::{BATCH_BYTES, BATCH_SIZE, Delivery, POLL_INTERVAL, Reader};
 use crate::shared::background::now;
 
 impl Reader {
-    pub(super) async fn catch_up(&self, progress: &Progress) -> Result<()> {
+    pub(super) async fn catch_up(
+        &self,
+        progress: &Progress,
+        below_floor: Option<u64>,
+    ) -> Result<()> {
         let operation = format!("STREAM.MSG.GET.{}", self.consumer.stream);
         let ((mut next, last), mut verified) = (progress.range, now());
+        next = next.min(below_floor.unwrap_or(next));
         while next <= last && !self.connection.closing.is_cancelled() {
             // On a slow network, smaller batches show the standbys that this member makes progress.
             let (mut batch, mut bytes, deadline) = (Vec::new(), 0, now() + POLL_INTERVAL / 2);
@@ -31,7 +36,7 @@ impl Reader {
                 };
                 let stored = &response["message"];
                 let (sequence, delivery) = self
-                    .read_stored(stored)
+                    .read_stored(stored, progress.deliveries)
                     .ok_or_else(|| unexpected(&operation))?;
                 next = sequence.saturating_add(1);
                 if sequence <= last {
@@ -44,7 +49,7 @@ impl Reader {
         Ok(())
     }
 
-    fn read_stored(&self, stored: &Value) -> Option<(u64, Delivery)> {
+    fn read_stored(&self, stored: &Value, deliveries: u64) -> Option<(u64, Delivery)> {
         let Consumer { stream, name, .. } = &self.consumer;
         let bytes = |field: &str| BASE64_STANDARD.decode(text(stored, field)).ok();
         let (sequence, time) = (stored["seq"].as_u64()?, text(stored, "time").parse().ok()?);
@@ -61,8 +66,9 @@ impl Reader {
                 headers,
                 bytes("data")?,
             ),
-            // The server identifies the message by its stream sequence number alone.
-            ack_subject: format!("$JS.ACK.{stream}.{name}.1.{sequence}.1.0.0"),
+            // The server identifies the message by its stream sequence number. A 2.10 cluster ignores the
+            // acknowledgement if its consumer sequence number is not above the ack floor's.
+            ack_subject: format!("$JS.ACK.{stream}.{name}.1.{sequence}.{deliveries}.0.0"),
         };
         Some((sequence, delivery))
     }

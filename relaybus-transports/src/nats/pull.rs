@@ -21,7 +21,12 @@ const EXPIRY_AFTER_FAILURE: Duration = Duration::from_millis(500);
 
 impl Reader {
     /// Pulls until a request expires or the order breaks. Returns whether this member stays active.
-    pub(super) async fn pull(&self, progress: &Progress) -> Result<bool> {
+    /// Lowers `below_floor` to any message that is delivered although the ack floor has passed it.
+    pub(super) async fn pull(
+        &self,
+        progress: &Progress,
+        below_floor: &mut Option<u64>,
+    ) -> Result<bool> {
         let connection = &*self.connection;
         let mut disconnected = pin!(connection.disconnected.notified());
         let client = connection.client()?;
@@ -62,7 +67,12 @@ impl Reader {
             if batch.len() < deliveries.len() {
                 // A gap or a redelivery. Of several members that pull at once, only one gets the first delivery. That
                 // member stays active and catches up.
-                self.settle(&batch, progress, &mut verified).await?;
+                let sequences = deliveries.iter().filter_map(|one| Some(numbers(one)?[1]));
+                let passed = sequences.filter(|sequence| *sequence < progress.range.0);
+                *below_floor = passed.chain(*below_floor).min();
+                if !batch.is_empty() {
+                    self.settle(&batch, progress, &mut verified).await?;
+                }
                 return Ok(expected > Some(first));
             }
             remaining = remaining.saturating_sub(batch.len());
@@ -78,7 +88,7 @@ impl Reader {
                     remaining = BATCH_SIZE;
                 }
             }
-            if unsent.is_ok() || !batch.is_empty() {
+            if !batch.is_empty() || unsent.is_ok() && expected.is_some() {
                 self.settle(&batch, progress, &mut verified).await?;
             }
             unsent?;
@@ -126,18 +136,10 @@ fn unsent(end: &async_nats::Message) -> Result<usize> {
 
 /// Returns a first delivery with its consumer sequence number, and `None` for a redelivery.
 fn first_delivery(response: &async_nats::Message) -> Option<(u64, Delivery)> {
-    let ack_subject = response.reply.as_ref()?.to_string();
-    // The second format of this subject has two more tokens in front, and may have more at the end.
-    let skipped = if ack_subject.split('.').count() == 9 {
-        4
-    } else {
-        6
-    };
-    let mut tokens = ack_subject.split('.').skip(skipped);
-    let mut next = || tokens.next()?.parse::<u64>().ok();
-    let (1, sequence, number, nanoseconds) = (next()?, next()?, next()?, next()?) else {
+    let [1, sequence, number, nanoseconds] = numbers(response)? else {
         return None;
     };
+    let ack_subject = response.reply.as_ref()?.to_string();
     let headers = response.headers.iter().flat_map(HeaderMap::iter);
     let headers = headers.flat_map(|(name, values)| {
         values
@@ -154,4 +156,14 @@ fn first_delivery(response: &async_nats::Message) -> Option<(u64, Delivery)> {
             ack_subject,
         },
     ))
+}
+
+/// Returns a message's delivery count, stream sequence number, consumer sequence number and time in nanoseconds.
+fn numbers(response: &async_nats::Message) -> Option<[u64; 4]> {
+    let tokens = response.reply.as_ref()?.split('.');
+    // The second format of this subject has two more tokens in front, and may have more at the end.
+    let skipped = if tokens.clone().count() == 9 { 4 } else { 6 };
+    let mut tokens = tokens.skip(skipped);
+    let mut next = || tokens.next()?.parse().ok();
+    Some([next()?, next()?, next()?, next()?])
 }

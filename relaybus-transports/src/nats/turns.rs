@@ -19,10 +19,16 @@ struct Role {
     is_active: bool,
     /// The consumer's last known progress, and since when it has been unchanged.
     seen: Option<(Progress, Instant)>,
+    /// The earliest message that was redelivered although the ack floor had passed it, which a 2.10 cluster can do
+    /// after a crash. It stays unacknowledged unless catching up starts there.
+    below_floor: Option<u64>,
 }
 
 impl Role {
     fn update(&mut self, progress: &Progress, is_pulled: bool) {
+        if progress.unacknowledged == 0 {
+            self.below_floor = None;
+        }
         let has_moved = self.seen.take_if(|(seen, _)| seen != progress).is_some();
         let (_, since) = self.seen.get_or_insert((progress.clone(), now()));
         self.is_active = match progress.unacknowledged {
@@ -56,17 +62,23 @@ impl Reader {
             return Ok(());
         };
         role.update(&progress, is_pulled);
+        let mut caught_up = Ok(());
         if role.is_active && progress.unacknowledged > 0 {
-            self.catch_up(&progress).await?;
+            // A failure does not prevent the pull. After a crash, the leader of a 2.10 cluster can ignore the
+            // acknowledgements of messages until it has delivered them again.
+            caught_up = self.catch_up(&progress, role.below_floor).await;
+            if let Err(error) = &caught_up {
+                self.report(Some(error));
+            }
             match self.consumer.progress(&self.connection).await? {
                 Some((after, _)) if after.deliveries == progress.deliveries => progress = after,
                 // Another member has caught up first, or the consumer was deleted.
                 _ => role.is_active = false,
             }
         }
-        if role.is_active {
-            role.is_active = self.pull(&progress).await?;
+        if role.is_active && !self.connection.closing.is_cancelled() {
+            role.is_active = self.pull(&progress, &mut role.below_floor).await?;
         }
-        Ok(())
+        caught_up
     }
 }
