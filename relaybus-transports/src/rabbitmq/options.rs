@@ -145,6 +145,12 @@ impl RabbitMqOptions {
     /// The order survives a failover only if all members have the same prefetch, so the prefetch is fixed at 500. The
     /// queue is marked as batched, and the broker rejects a member that declares it without this option. You cannot
     /// change this option for an existing queue.
+    ///
+    /// RabbitMQ 4.3 handles its `consumer_timeout` (30 minutes) by passing only the expired messages to a standby,
+    /// which would reorder a batch during a long database outage. With `ordered_batches`, the consumer therefore sets
+    /// `x-consumer-timeout` to about 25 days, which overrides your policies. In exchange, the broker does not replace a
+    /// stuck member that still sends heartbeats. RabbitMQ 4.3 is untested. RabbitMQ 4.2 ignores the argument: its
+    /// timeout requeues all of a consumer's messages, which keeps their order.
     pub fn ordered_batches(mut self, ordered: bool) -> Self {
         self.ordered_batches = ordered;
         self
@@ -265,6 +271,9 @@ impl RabbitMqOptions {
     /// Sets how often the consumer redeclares its queues and bindings. Deleting an exchange removes its bindings
     /// without notifying consumers, so redeclaring is how the consumer restores them. Defaults to 30 s, and to 1 s for
     /// the bindings to an [`existing_exchange`](Self::existing_exchange).
+    ///
+    /// Rebinding costs the broker a replicated write per worker and pattern. Raise `redeclare_interval` if you have
+    /// many of them, or if the exchange is never deleted.
     pub fn redeclare_interval(mut self, interval: Duration) -> Self {
         self.redeclare_interval = Some(interval);
         self
