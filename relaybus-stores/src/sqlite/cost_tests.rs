@@ -227,6 +227,32 @@ async fn a_handler_waits_for_a_slow_process_but_not_forever_for_a_frozen_one() {
     assert!(late.is_some(), "the handler still waits");
 }
 
+/// The times are virtual.
+#[tokio::test(start_paused = true)]
+async fn a_transaction_that_polled_makes_the_next_writer_wait_longer_only_for_five_seconds() {
+    use super::connection::fair_lock::{FairLock, Role};
+    use std::{sync::Arc, time::Duration};
+    let folder = tempfile::tempdir().unwrap();
+    let path = folder.path().join("bus.db");
+    let [frozen, gate] =
+        [(); 2].map(|()| FairLock::new(&path, Arc::new(super::Neighbours::new(&path))));
+    let _held = frozen.enter(Role::Handler).await;
+    for (wait, poll) in [
+        (250, 0),
+        (20, 100),
+        (250, 0),
+        (20, 5_000),
+        (20, 100),
+        (20, 0),
+    ] {
+        let began = tokio::time::Instant::now();
+        let mut permit = gate.enter(Role::Foreground).await;
+        assert!((wait..=wait + 1).contains(&began.elapsed().as_millis()));
+        tokio::time::advance(Duration::from_millis(poll)).await;
+        permit.has_begun();
+    }
+}
+
 /// The same wait precedes SQLite's busy timeout beside a long transaction. The times are virtual.
 #[tokio::test(start_paused = true)]
 async fn a_frozen_process_delays_other_writes_by_250_ms_once_and_then_by_20_ms() {

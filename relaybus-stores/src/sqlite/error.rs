@@ -202,7 +202,7 @@ fn other_code(path: &Path, what: &str, error: sqlx::Error) -> Error {
     {
         return Error::store(
             format!(
-                "the store's tables in `{file}` are missing or have a different schema version: call `setup` first, or let `start` do it"
+                "the store's tables in `{file}` are missing or have a different schema version: call `setup` first, or let `start` do it (if an upgrade fails, first run `setup` with the release that created the tables)"
             ),
             Some(Box::new(error)),
         );

@@ -109,6 +109,41 @@ async fn concurrent_requests_share_a_turn_and_do_not_starve_the_worker() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_worker_makes_several_short_calls_per_turn_beside_long_transactions() {
+    let fixture = Fixture::new().await;
+    let (begun, mut writers) = (Arc::new(AtomicU64::new(0)), JoinSet::new());
+    for (count, millis) in [(4, 150), (1, 300)] {
+        let process = (fixture.peer().await, Arc::clone(&begun));
+        for (store, begun) in std::iter::repeat_n(process, count) {
+            writers.spawn(async move {
+                loop {
+                    // These writers overload the file, so one of them may time out.
+                    if let Ok(transaction) = store.begin(&TransactionOptions::default()).await {
+                        begun.fetch_add(1, SeqCst);
+                        // sleep: a slow request, because SQLite polls for the lock in real time.
+                        tokio::time::sleep(Duration::from_millis(millis)).await;
+                        transaction.commit().await.unwrap();
+                    }
+                }
+            });
+        }
+    }
+    let transactions = async |count: u64| {
+        let enough = begun.load(SeqCst) + count;
+        until("transactions", async || begun.load(SeqCst) >= enough).await;
+    };
+    transactions(3).await;
+    let mut worker = BusyWorker::start(&fixture, Duration::from_millis(5)).await;
+    // A turn is limited in time, so on an overloaded machine a round can have fewer calls.
+    until("two calls per long transaction", async || {
+        let first = begun.load(SeqCst);
+        let calls = worker.calls_during(transactions(9)).await;
+        calls > 2 * (begun.load(SeqCst) - first)
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_write_that_failed_beside_a_long_transaction_does_not_keep_its_turn() {
     let fixture = Fixture::new().await;
     let (peer, options) = (fixture.peer().await, TransactionOptions::default());

@@ -185,3 +185,24 @@ async fn only_sessions_of_older_releases_prevent_finalizing_an_upgrade() {
     let records = "SELECT count(*) FROM relaybus_meta WHERE name LIKE 'session:%'";
     assert_eq!(number(&path, records).await, 1, "ended sessions leave none");
 }
+
+#[tokio::test]
+async fn setup_restores_a_missing_table_or_says_which_release_can() {
+    let folder = tempfile::tempdir().unwrap();
+    let path = folder.path().join("bus.db");
+    let tables = include_str!("version_2.sql");
+    execute(&path, format!("{tables} DROP TABLE relaybus_events")).await;
+    let store = open(&path).await;
+    let error = store.setup().await.unwrap_err().to_string();
+    assert!(error.contains("the release that created"), "{error}");
+    // That release's `setup` creates the missing table.
+    let mut statements = tables.split_inclusive(';');
+    let events = statements.find(|text| text.contains("relaybus_events ("));
+    execute(&path, events.unwrap().to_owned()).await;
+    store.setup().await.unwrap();
+
+    execute(&path, "DROP TABLE relaybus_events".to_owned()).await;
+    store.setup().await.unwrap();
+    let event = fresh(1, 1, |_| None, at(0));
+    store.append_alone(&event).await.unwrap();
+}

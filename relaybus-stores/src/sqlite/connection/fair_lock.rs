@@ -24,11 +24,16 @@
 //! the gate, for up to [`IN_PROCESS_TIMEOUT`], and between retries they let the other writers of their process go first.
 //!
 //! A helper thread does the blocking wait for the file locks, so the process keeps its place in the queue while a writer
-//! that has timed out polls for SQLite's lock. When the gate arrives, the process *keeps* it for that writer, whose next
-//! poll then succeeds. The writers behind it share that turn, or each of them would wait for another long transaction.
+//! that has timed out polls for SQLite's lock or retries the gate. The process *keeps* a gate that arrives so late, and
+//! its writers share that turn. Otherwise each of them would wait for another long transaction.
 //!
-//! Invariant: a kept gate is unlocked when the store's last writer leaves, even if that writer fails or is cancelled.
-//! It admits no more writers than were waiting when it arrived, and none after [`SHARED_TURN`].
+//! Invariant: a kept gate admits every writer of the store, including handlers, for [`SHARED_TURN`], and none after
+//! that. A wait for SQLite's lock counts for at most [`PROMPT_BEGIN`], or the timed-out writers of other processes would
+//! use up the turn. The gate is unlocked when the store's last writer leaves, even if it fails or is cancelled.
+//!
+//! A transaction that had to poll shows that the file is busy, so the next writer waits [`GATE_TIMEOUT`] again, during
+//! the first [`IN_PROCESS_TIMEOUT`] of the thread's wait. Otherwise two processes without the gate would pass SQLite's
+//! lock between them, and starve the gate's holder, whose polls have become less frequent than theirs.
 //!
 //! Races: the gate can arrive just as a writer times out, so the writer closes its channel before it gives up. While the
 //! thread waits or the gate is kept, the process makes no other attempt to lock the files: both attempts would use the
@@ -62,6 +67,8 @@ const STALLED_GATE_TIMEOUT: Duration = Duration::from_millis(20);
 /// How long a gate that arrived late admits further writers. It covers SQLite's poll interval of 100 ms, and is below
 /// [`GATE_TIMEOUT`], so that it does not make the next process late too.
 const SHARED_TURN: Duration = Duration::from_millis(200);
+/// A `BEGIN` that takes longer than this has polled for SQLite's lock.
+const PROMPT_BEGIN: Duration = Duration::from_millis(20);
 /// Appended to the database's path to name the gate file, which a process locks while it writes.
 const GATE_SUFFIX: &str = ".relaybus-gate";
 /// Appended to the database's path to name the queue file. A process locks it while it waits for its turn to write, so
@@ -119,10 +126,12 @@ struct Waiting {
     /// The channel to the waiting writer. The helper thread sends it the guard of the file lock that gives this process
     /// its turn to write.
     wanted: Option<oneshot::Sender<Arc<Locked>>>,
+    /// Whether the last transaction since the helper thread began to wait had to poll for SQLite's lock.
+    has_polled: bool,
     /// The number of [`Place`]s.
     places: usize,
-    /// A gate that arrived after its writer had timed out, when it arrived, and how many more writers it admits.
-    kept: Option<(Arc<Locked>, Instant, usize)>,
+    /// A gate that arrived after its writer had timed out, and the time from which [`SHARED_TURN`] counts.
+    kept: Option<(Arc<Locked>, Instant)>,
 }
 
 fn lock(waiting: &Mutex<Waiting>) -> MutexGuard<'_, Waiting> {
@@ -157,7 +166,7 @@ impl Drop for Locked {
 #[derive(Debug)]
 pub(crate) struct WritePermit {
     _locked: Option<Arc<Locked>>,
-    _place: Place,
+    place: Place,
     _writer_slot: Option<OwnedSemaphorePermit>,
     _handler: Option<OwnedSemaphorePermit>,
     role: Role,
@@ -170,7 +179,16 @@ impl WritePermit {
     /// long it held that lock. The wait before this call does not count, because those connections could still write.
     pub(crate) fn has_begun(&mut self) {
         self.breaks.wanted();
+        self.extend_turn();
+        lock(&self.place.0).has_polled = elapsed_since(self.since) > PROMPT_BEGIN;
         self.since = instant();
+    }
+
+    /// Extends a shared turn, so that this writer's time so far counts for at most [`PROMPT_BEGIN`].
+    pub(crate) fn extend_turn(&self) {
+        if let Some((_, start)) = &mut lock(&self.place.0).kept {
+            *start = instant().min(*start + elapsed_since(self.since).saturating_sub(PROMPT_BEGIN));
+        }
     }
 }
 
@@ -215,6 +233,7 @@ impl FairLock {
     /// handler's transaction first waits for all earlier handler transactions of this store, and that wait has no
     /// timeout.
     pub(crate) async fn enter(&self, role: Role) -> WritePermit {
+        let place: Place = self.place();
         let handler = match role {
             Role::Handler => Arc::clone(&self.handlers).acquire_owned().await.ok(),
             Role::Background | Role::Foreground => None,
@@ -225,7 +244,7 @@ impl FairLock {
             // slot during the pause would delay the transactions that the application runs through this store.
             self.breaks.take().await;
         }
-        let (place, began): (Place, Instant) = (self.place(), instant());
+        let began: Instant = instant();
         let (writer_slot, locked) = loop {
             let writer_slot = acquire(&self.writer_slot).await;
             self.breaks.wanted();
@@ -250,7 +269,7 @@ impl FairLock {
         }
         WritePermit {
             _locked: locked,
-            _place: place,
+            place,
             _writer_slot: writer_slot,
             _handler: handler,
             role,
@@ -278,10 +297,10 @@ impl FairLock {
             }
             let Opened { files, thread } = opened.as_ref()?;
             let mut waiting = lock(&self.waiting);
-            if let Some((locked, arrived, admits @ 1..)) = waiting.kept.take()
-                && elapsed_since(arrived) < SHARED_TURN
+            if let Some((locked, start)) = waiting.kept.take()
+                && elapsed_since(start) < SHARED_TURN
             {
-                waiting.kept = Some((Arc::clone(&locked), arrived, admits - 1));
+                waiting.kept = Some((Arc::clone(&locked), start));
                 return Some(locked);
             }
             if waiting.since.is_none() {
@@ -302,8 +321,9 @@ impl FairLock {
             }
             waiting.wanted = Some(wanted);
             let is_first: bool = waiting.since.is_none();
-            waiting.since.get_or_insert_with(instant);
-            if is_first {
+            waiting.has_polled &= !is_first;
+            let since: Instant = *waiting.since.get_or_insert_with(instant);
+            if is_first || (waiting.has_polled && elapsed_since(since) < IN_PROCESS_TIMEOUT) {
                 GATE_TIMEOUT
             } else {
                 STALLED_GATE_TIMEOUT
@@ -351,12 +371,12 @@ fn wait_for_lock(files: &Arc<Files>) {
         let _ = files.queue.unlock();
     }
     let mut waiting = lock(&files.waiting);
-    waiting.since = None;
-    // The send fails if the writer has timed out.
-    if let (Some(wanted), Some(locked)) = (waiting.wanted.take(), locked)
-        && let Err(locked) = wanted.send(Arc::new(locked))
+    let waited: Duration = waiting.since.take().map_or(Duration::ZERO, elapsed_since);
+    // The send fails if the writer has timed out, unless it is a handler that is retrying.
+    if let (Some(wanted), Some(locked)) = (waiting.wanted.take(), locked.map(Arc::new))
+        && (wanted.send(Arc::clone(&locked)).is_err() || waited >= GATE_TIMEOUT)
         && waiting.places > 0
     {
-        waiting.kept = Some((locked, instant(), waiting.places));
+        waiting.kept = Some((locked, instant()));
     }
 }

@@ -10,7 +10,7 @@
 //!   version is still the same, it has seen no other.
 
 use std::collections::HashMap;
-use std::sync::{Mutex, PoisonError};
+use std::sync::{Mutex, OnceLock, PoisonError};
 
 use sqlx::sqlite::SqliteConnection;
 use sqlx::{Connection, Row};
@@ -22,9 +22,13 @@ use crate::sqlite::sql::Sql;
 /// Bounds the entries of closed connections. A forgotten connection only has its cache cleared once more.
 const MAX_ENTRIES: usize = 256;
 
-/// The schema version at each connection's last check, by the address of its SQLite handle.
 #[derive(Debug, Default)]
-pub(crate) struct StatementCaches(Mutex<HashMap<usize, Option<i64>>>);
+pub(crate) struct StatementCaches {
+    /// The schema version at the store's first check. Versions only grow, so no cache is stale while this is current.
+    first: OnceLock<Option<i64>>,
+    /// The schema version at each connection's last check after a migration, by the address of its SQLite handle.
+    versions: Mutex<HashMap<usize, Option<i64>>>,
+}
 
 impl StatementCaches {
     /// Clears the connection's cache if the schema has changed since its last check. Returns the schema version.
@@ -35,6 +39,9 @@ impl StatementCaches {
     ) -> sqlx::Result<Option<i64>> {
         let call = Call::new(&sql.fixed.load_schema, Binds::default());
         let version: Option<i64> = version_in(&run(connection, call).await?);
+        if *self.first.get_or_init(|| version) == version {
+            return Ok(version);
+        }
         let address: usize = connection.lock_handle().await?.as_raw_handle().addr().get();
         if self.record(address, version) != version {
             connection.clear_cached_statements().await?;
@@ -44,7 +51,7 @@ impl StatementCaches {
 
     /// Returns the connection's previous version.
     fn record(&self, address: usize, version: Option<i64>) -> Option<i64> {
-        let mut versions = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut versions = self.versions.lock().unwrap_or_else(PoisonError::into_inner);
         if versions.len() > MAX_ENTRIES {
             versions.clear();
         }
