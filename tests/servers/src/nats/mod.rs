@@ -50,11 +50,29 @@ struct Node {
 }
 
 impl Nats {
-    /// Starts `nodes` servers that have `settings` in their configuration, and waits until they listen.
+    /// Starts `nodes` servers that have `settings` in their configuration, and waits until they work.
     ///
     /// # Errors
     /// When the server cannot be built or does not start.
     pub fn start(version: Version, nodes: usize, settings: &str) -> Result<Self> {
+        // A new 2.10 cluster sometimes never admits its last server, so it is replaced.
+        for _ in 0..5 {
+            let nats = Self::launch(version, nodes, settings)?;
+            if nodes == 1 || nats.can_replicate() {
+                return Ok(nats);
+            }
+        }
+        Err(Error::other("the NATS servers do not form a cluster"))
+    }
+
+    fn can_replicate(&self) -> bool {
+        let config = self.stream("PROBE", "cluster.is.formed", "");
+        let wait = Wait::at_most(Duration::from_secs(40)).every(Duration::from_millis(100));
+        let created = wait.blocking(|| self.call_once("STREAM.CREATE.PROBE", &config));
+        created.is_ok()
+    }
+
+    fn launch(version: Version, nodes: usize, settings: &str) -> Result<Self> {
         let (program, folder) = (build(version)?, Folder::new("nats")?);
         fs::write(folder.path().join("settings.conf"), settings)?;
         let peers: Vec<u16> = (0..nodes).map(|_| free_port()).collect::<Result<_>>()?;
@@ -142,18 +160,16 @@ impl Nats {
     /// # Errors
     /// The last failure, after two minutes.
     pub fn call(&self, operation: &str, body: &str) -> Result<String> {
-        patiently(|| {
-            let response = request(
-                &self.address(0),
-                &format!("$JS.API.{operation}"),
-                b"",
-                body.as_bytes(),
-            )?;
-            if response.contains("\"error\":{") {
-                return Err(Error::other(format!("`{operation}` failed: {response}")));
-            }
-            Ok(response)
-        })
+        patiently(|| self.call_once(operation, body))
+    }
+
+    fn call_once(&self, operation: &str, body: &str) -> Result<String> {
+        let subject = format!("$JS.API.{operation}");
+        let response = request(&self.address(0), &subject, b"", body.as_bytes())?;
+        if response.contains("\"error\":{") {
+            return Err(Error::other(format!("`{operation}` failed: {response}")));
+        }
+        Ok(response)
     }
 
     /// Creates a stream with a replica on every server. `settings` are further JSON members, such as `"max_msgs":1`.
