@@ -2,7 +2,7 @@
 
 use std::process::Command;
 
-use relaybus_servers::{Running, Service, kafka, mongodb, postgres, rabbitmq};
+use relaybus_servers::{Running, Service, kafka, mongodb, nats, postgres, rabbitmq};
 
 use crate::test_command::{finished, of_everything};
 use crate::{Outcome, peers, workspace};
@@ -26,6 +26,10 @@ const SERVERS: &[Service] = &[
         variable: "RELAYBUS_BENCH_AMQP_URL",
         ..rabbitmq::SERVICE
     },
+    Service {
+        variable: "RELAYBUS_BENCH_NATS_URL",
+        ..nats::SERVICE
+    },
 ];
 /// The benchmark group whose results the README quotes. It needs only some of the job queues in `bench/peers`.
 const HEADLINE: &str = "postgres-headline";
@@ -48,9 +52,14 @@ pub(crate) fn run(arguments: &[&str]) -> Outcome {
                 .any(|wanted| group.starts_with(wanted) || wanted.starts_with(group))
     };
     let mut wanted = SERVERS.to_vec();
-    // These groups use PostgreSQL too.
-    let needs_postgres = wants("kafka") || wants("rabbitmq");
-    wanted.retain(|server| wants(server.name) || needs_postgres && server.name == "postgres");
+    // The brokers' groups use PostgreSQL too, and NATS is compared with RabbitMQ.
+    wanted.retain(|server| match server.name {
+        "postgres" => ["postgres", "kafka", "nats", "rabbitmq"]
+            .into_iter()
+            .any(wants),
+        "rabbitmq" => wants("rabbitmq") || wants("nats"),
+        name => wants(name),
+    });
     let mut command = workspace::cargo();
     command.args(["run", "--release", "--package", "relaybus-bench"]);
     for server in &wanted {

@@ -60,7 +60,7 @@ fn page() -> Result<String, Box<dyn Error>> {
 /// Reads a group's result file.
 fn load(group: &str) -> Result<Value, Box<dyn Error>> {
     let file: String = match group {
-        "kafka" | "rabbitmq" => format!("bench/results/postgres-{group}.json"),
+        "kafka" | "nats" | "rabbitmq" => format!("bench/results/postgres-{group}.json"),
         _ => format!("bench/results/{group}.json"),
     };
     let json: String = fs::read_to_string(workspace::root().join(&file)).map_err(|error| {

@@ -42,6 +42,8 @@ pub(crate) const GROUPS: &[&str] = &[
     "kafka",
     #[cfg(feature = "rabbitmq")]
     "rabbitmq",
+    #[cfg(feature = "nats")]
+    "nats",
 ];
 
 /// Those that take seconds even when they measure nothing: they wait for processes, or
@@ -116,6 +118,16 @@ async fn group_of(group: &str, server: &mut Server, extent: Extent) -> Result<Re
             let broker = brokers::rabbitmq::RabbitMq::connect().await?;
             brokers::run(broker, server, rounds, percent).await
         }
+        #[cfg(feature = "nats")]
+        "nats" => {
+            brokers::run(
+                brokers::nats::Nats::connect().await?,
+                server,
+                rounds,
+                percent,
+            )
+            .await
+        }
         other => Err(format!("`{other}` is not a benchmark group").into()),
     }
 }
@@ -127,6 +139,8 @@ pub(crate) fn process(role: &str, url: &str) -> Result<(), BoxError> {
             "pg-listener" => latency::listen(url).await,
             "pg-sustained" => sustained::bus::serve(url, None).await,
             "pg-sustained-keys" => sustained::bus::serve(url, Some(1_000)).await,
+            #[cfg(feature = "nats")]
+            brokers::nats::RECEIVER => brokers::nats::receive_backlog(url).await,
             "pg-worker" => workers::work(url).await,
             other => Err(format!("`{other}` is not a role").into()),
         }

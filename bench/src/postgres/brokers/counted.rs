@@ -24,6 +24,7 @@ struct State {
     began: OnceLock<Watch>,
     expected: usize,
     count: AtomicUsize,
+    batches: AtomicUsize,
     all: Notify,
 }
 
@@ -35,6 +36,7 @@ impl Counted {
             began: OnceLock::new(),
             expected,
             count: AtomicUsize::new(0),
+            batches: AtomicUsize::new(0),
             all: Notify::new(),
         }))
     }
@@ -52,6 +54,12 @@ impl Counted {
     /// The bus's inbox, counted.
     pub(super) fn inbox(&self) -> Inbox {
         Inbox::new(Arc::new(self.clone()), NAME)
+    }
+
+    /// How many batches the inbox has stored.
+    #[cfg(feature = "nats")]
+    pub(super) fn batches(&self) -> usize {
+        self.0.batches.load(Ordering::Relaxed)
     }
 
     fn add(&self, events: usize) {
@@ -123,6 +131,7 @@ impl Receive for Counted {
                 .get()
                 .ok_or_else(|| Error::lifecycle("no bus has subscribed"))?;
             let answers = inbox.receive_all(batch).await?;
+            self.0.batches.fetch_add(1, Ordering::Relaxed);
             self.add(
                 answers
                     .iter()

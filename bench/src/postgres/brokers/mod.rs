@@ -6,6 +6,8 @@
 mod counted;
 #[cfg(feature = "kafka")]
 pub(super) mod kafka;
+#[cfg(feature = "nats")]
+pub(super) mod nats;
 #[cfg(feature = "rabbitmq")]
 pub(super) mod rabbitmq;
 
@@ -48,11 +50,15 @@ pub(super) trait Broker {
     const NAME: &'static str;
     /// Events of one measurement.
     const EVENTS: usize;
+    /// The target for a route, relative to its bound.
+    const SENDING: Goal = Goal::AtLeast(0.8);
+    /// The target for receiving, relative to the inbox alone.
+    const RECEIVING: Goal = Goal::None;
 
     /// Leaves the destination without messages, and gives its name.
     async fn empty(&mut self) -> Result<String, BoxError>;
 
-    /// A transport in a group, which receives in batches of [`BATCH`].
+    /// A transport in a group, which receives in batches of [`BATCH`] if it has that option.
     fn transport(&self) -> Result<Arc<dyn Transport>, BoxError>;
 
     /// Transports that receive the same destination in groups of their own, each with the name of its ordered mode.
@@ -62,6 +68,17 @@ pub(super) trait Broker {
 
     /// The effort per event with which the client alone gets these events confirmed, encoded beforehand.
     async fn bare(&self, events: &[Envelope]) -> Result<Effort, BoxError>;
+
+    /// Adds the results that only this broker has.
+    async fn measure_more(
+        &mut self,
+        _server: &mut Server,
+        _rounds: usize,
+        _percent: usize,
+        _report: &mut Report,
+    ) -> Result<(), BoxError> {
+        Ok(())
+    }
 
     /// Deletes what it has made.
     async fn clean(&self) -> Result<(), BoxError>;
@@ -135,6 +152,8 @@ pub(super) async fn run<B: Broker>(
                 efforts.add(shape, name, effort);
             }
             if keys == Some(10) {
+                // NATS would drop these events as duplicates.
+                to = broker.empty().await?;
                 let (few, singly) = (&events[..count / 10], usual().send_run_length(1));
                 let effort = send(server, Some(broker.transport()?), &to, few, singly).await?;
                 efforts.add(shape, "one by one", effort);
@@ -156,9 +175,13 @@ pub(super) async fn run<B: Broker>(
         }
     }
     ordered_modes(&broker, server, &to, count / 4, rounds, &mut efforts).await?;
+    let mut report = judge::<B>(&efforts);
+    broker
+        .measure_more(server, rounds, percent, &mut report)
+        .await?;
     broker.clean().await?;
     server.drop(DATABASE).await?;
-    Ok(judge(B::NAME, &efforts))
+    Ok(report)
 }
 
 /// Receives the same backlog in each ordered mode, and in the default mode that they are compared with.
@@ -194,8 +217,8 @@ async fn ordered_modes<B: Broker>(
     Ok(())
 }
 
-fn judge(group: &'static str, efforts: &Efforts) -> Report {
-    let mut report = Report::new(group);
+fn judge<B: Broker>(efforts: &Efforts) -> Report {
+    let mut report = Report::new(B::NAME);
     for (name, rounds) in &efforts.0 {
         for figure in rate_and_cpu(name, rounds) {
             report.add(figure, Goal::None);
@@ -214,16 +237,11 @@ fn judge(group: &'static str, efforts: &Efforts) -> Report {
             cpu: store.cpu + client.cpu,
             ..Effort::default()
         }));
-        compare(
-            &format!("{shape}: route / bound"),
-            ours,
-            &bound,
-            Goal::AtLeast(0.8),
-        );
+        compare(&format!("{shape}: route / bound"), ours, &bound, B::SENDING);
     }
     for (shape, side, baseline, goal) in [
         ("10 keys", "route", "one by one", Goal::AtLeast(5.0)),
-        ("receiving", "from the broker", "inbox alone", Goal::None),
+        ("receiving", "from the broker", "inbox alone", B::RECEIVING),
         (ORDERED, "ordered", "default", Goal::None),
         (ORDERED, "ordered_batches", "default", Goal::AtLeast(0.5)),
     ] {
@@ -321,15 +339,7 @@ async fn receive(
 ) -> Result<Effort, BoxError> {
     let is_alone = transport.is_none();
     let counted = Counted::new(transport, events.len());
-    let bus = RelayBus::builder(fresh_store(server).await?)
-        .transport(Arc::new(counted.clone()))
-        .receive_from(NAME, [from])
-        .handler(Handler::new(HANDLER, |_: Envelope<Placed>, _| {
-            std::future::ready(())
-        }))
-        .dispatcher(DispatcherOptions::default().enabled(false))
-        .build()?;
-    bus.start().await?;
+    let bus = receiver(fresh_store(server).await?, &counted, from).await?;
     if is_alone {
         for some in events.chunks(BATCH) {
             let batch = some.iter().map(|event| Received::new(event.clone(), from));
@@ -339,6 +349,24 @@ async fn receive(
     let effort = counted.wait().await?;
     bus.stop().await?;
     Ok(effort)
+}
+
+/// Starts a bus that stores what it receives, and runs no handler.
+async fn receiver(
+    store: PostgresStore,
+    counted: &Counted,
+    from: &str,
+) -> Result<RelayBus<PostgresStore>, BoxError> {
+    let bus = RelayBus::builder(store)
+        .transport(Arc::new(counted.clone()))
+        .receive_from(NAME, [from])
+        .handler(Handler::new(HANDLER, |_: Envelope<Placed>, _| {
+            std::future::ready(())
+        }))
+        .dispatcher(DispatcherOptions::default().enabled(false))
+        .build()?;
+    bus.start().await?;
+    Ok(bus)
 }
 
 fn address(variable: &str) -> Result<String, BoxError> {

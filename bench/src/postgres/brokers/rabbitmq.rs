@@ -56,6 +56,15 @@ impl RabbitMq {
         Ok(broker)
     }
 
+    /// A transport with its own queue, in one of the [`MODES`].
+    pub(super) fn in_mode(&self, mode: &str) -> Result<Arc<dyn Transport>, BoxError> {
+        let options = RabbitMqTransport::builder(&self.url)
+            .queue(format!("{}.{mode}", self.queue))
+            .ordered(mode == "ordered")
+            .ordered_batches(mode == "ordered_batches");
+        Ok(Arc::new(options.redelivery_backoff(DELAY, DELAY).build()?))
+    }
+
     async fn send(&self, event: &Envelope, properties: BasicProperties) -> Result<(), BoxError> {
         let options = BasicPublishOptions {
             mandatory: true,
@@ -115,16 +124,7 @@ impl Broker for RabbitMq {
     }
 
     fn ordered_transports(&self) -> Result<Vec<Mode>, BoxError> {
-        let transport = |mode: &'static str| {
-            let options =
-                RabbitMqTransport::builder(&self.url).queue(format!("{}.{mode}", self.queue));
-            let options = options
-                .ordered(mode == "ordered")
-                .ordered_batches(mode == "ordered_batches");
-            let transport: Arc<dyn Transport> =
-                Arc::new(options.redelivery_backoff(DELAY, DELAY).build()?);
-            Ok((mode, transport))
-        };
+        let transport = |mode| Ok((mode, self.in_mode(mode)?));
         MODES.into_iter().map(transport).collect()
     }
 
