@@ -44,6 +44,8 @@ impl Reader {
         let (mut remaining, mut has_expired, mut verified) = (BATCH_SIZE, false, now());
         while remaining > 0 {
             let gathering = gather(&mut responses, BATCH_SIZE, |response| response.length);
+            // Tokio's budget for cooperative scheduling would end every batch after 128 messages.
+            let gathering = tokio::task::unconstrained(gathering);
             let arrived = tokio::select! {
                 biased;
                 () = connection.closing.cancelled() => return Ok(false),
