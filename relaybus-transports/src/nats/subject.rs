@@ -63,7 +63,7 @@ pub(super) fn consumer_name(group: &str, subject: &str) -> String {
 /// The command that creates a stream for `subject`.
 pub(super) fn stream_command(subject: &str) -> String {
     let (name, subject) = if subject.starts_with("relaybus.dead.") {
-        ("RELAYBUS_DEAD".to_owned(), "relaybus.dead.>")
+        ("DEAD_LETTERS".to_owned(), "relaybus.dead.>")
     } else {
         let words = subject.split(|character: char| !character.is_ascii_alphanumeric());
         let words: Vec<&str> = words.filter(|word| !word.is_empty()).collect();

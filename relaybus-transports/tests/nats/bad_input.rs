@@ -107,7 +107,7 @@ async fn unsuitable_destinations_and_streams_fail_the_start() {
     assert_error(
         &error,
         "CONFIGURATION",
-        "`nats stream add RELAYBUS_DEAD --subjects 'relaybus.dead.>'",
+        "`nats stream add DEAD_LETTERS --subjects 'relaybus.dead.>'",
     );
 }
 

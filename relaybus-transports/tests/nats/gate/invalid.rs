@@ -72,7 +72,7 @@ pub(super) async fn a_dead_letter_waits_for_its_stream_and_sheds_headers(setup: 
     );
     site.put(b"", &[b'x'; 990]);
     send_numbers(&site.sender().await, 0..3).await;
-    member.until_problem("nats stream add RELAYBUS_DEAD").await;
+    member.until_problem("nats stream add DEAD_LETTERS").await;
     assert_eq!(site.consumer()["ack_floor"]["stream_seq"], 0);
     site.nats
         .add_stream("DEAD", "relaybus.dead.>", r#""max_msg_size":1000"#)
