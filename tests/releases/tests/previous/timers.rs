@@ -21,6 +21,7 @@ pub(crate) async fn enable_beside_the_old_worker(url: &str, store: impl EventSto
     };
     let timers = async || setter.admin().timers(None, 100).await.unwrap().items;
     // The old worker commits one `Applied` event with each delivery, and nothing handles those events here.
+    // On MongoDB, the counts are not a snapshot, so they prove this only once no more timers can fire.
     let has_applied = async |count: u64| {
         let backlog = store.backlog().await.unwrap();
         backlog.iter().all(|left| left.handler.as_str() != "apply")
@@ -47,7 +48,7 @@ pub(crate) async fn enable_beside_the_old_worker(url: &str, store: impl EventSto
         .unwrap();
     firing.start().await.unwrap();
     until("the old worker handles the fired events", async || {
-        has_applied(ACCOUNTS).await
+        timers().await.len() == later.len() && has_applied(ACCOUNTS).await
     })
     .await;
     purge(url);
@@ -59,10 +60,9 @@ pub(crate) async fn enable_beside_the_old_worker(url: &str, store: impl EventSto
     }
     set("later", "1ms").await;
     until("the old worker handles the moved timers", async || {
-        has_applied(2 * ACCOUNTS).await
+        timers().await.is_empty() && has_applied(2 * ACCOUNTS).await
     })
     .await;
-    assert_eq!(timers().await, []);
     old.stop().await;
     match old_firing {
         Some(process) => process.stop().await,
