@@ -228,31 +228,7 @@ async fn a_handler_waits_for_a_slow_process_but_not_forever_for_a_frozen_one() {
 }
 
 /// The waits for the gate are in virtual time.
-#[tokio::test(start_paused = true)]
-async fn a_transaction_that_polled_makes_the_next_writer_wait_longer_only_for_five_seconds() {
-    use super::connection::fair_lock::{FairLock, Role};
-    use std::{sync::Arc, time::Duration};
-    let folder = tempfile::tempdir().unwrap();
-    let path = folder.path().join("bus.db");
-    let [frozen, gate] =
-        [(); 2].map(|()| FairLock::new(&path, Arc::new(super::Neighbours::new(&path))));
-    let _held = frozen.enter(Role::Handler).await;
-    let began = std::time::Instant::now();
-    let mut waits = Vec::new();
-    for poll in [30, 5_000, 0] {
-        let entered = tokio::time::Instant::now();
-        let mut permit = gate.enter(Role::Foreground).await;
-        let is_early = began.elapsed() < Duration::from_secs(5);
-        waits.push((entered.elapsed() >= Duration::from_millis(250), is_early));
-        // sleep: the lock measures a poll in real time.
-        std::thread::sleep(Duration::from_millis(poll));
-        permit.has_begun();
-    }
-    assert_ne!(waits[1], (false, true), "the writer left the queue early");
-    assert_eq!(waits[2], (false, false), "the writer still waits longer");
-}
-
-/// The same wait precedes SQLite's busy timeout beside a long transaction. The times are virtual.
+/// The times are virtual.
 #[tokio::test(start_paused = true)]
 async fn a_frozen_process_delays_other_writes_by_250_ms_once_and_then_by_20_ms() {
     use super::connection::fair_lock::{FairLock, Role};

@@ -99,6 +99,11 @@ pub(super) fn is_unmatched(error: &sqlx::Error) -> bool {
     extended_code(error) == Some(CONSTRAINT_TRIGGER)
 }
 
+/// Whether another connection holds a lock that the statement needs.
+pub(super) fn is_busy(error: &sqlx::Error) -> bool {
+    extended_code(error).is_some_and(|code| code & 0xFF == BUSY)
+}
+
 /// Whether the error is the generic `SQLITE_ERROR`, which SQLite uses when no more specific code applies.
 pub(super) fn is_generic_error(error: &sqlx::Error) -> bool {
     extended_code(error) == Some(PLAIN)

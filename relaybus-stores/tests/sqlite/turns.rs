@@ -46,6 +46,31 @@ impl BusyWorker {
     }
 }
 
+/// Starts a process for each pair of a number of writers and the milliseconds of their transactions, which it counts.
+async fn slow_requests(
+    fixture: &Fixture,
+    processes: [(usize, u64); 2],
+) -> (Arc<AtomicU64>, JoinSet<()>) {
+    let (begun, mut writers) = (Arc::new(AtomicU64::new(0)), JoinSet::new());
+    for (count, millis) in processes {
+        let process = (fixture.peer().await, Arc::clone(&begun));
+        for (store, begun) in std::iter::repeat_n(process, count) {
+            writers.spawn(async move {
+                loop {
+                    // These writers overload the file, so one of them may time out.
+                    if let Ok(transaction) = store.begin(&TransactionOptions::default()).await {
+                        begun.fetch_add(1, SeqCst);
+                        // sleep: a slow request, because SQLite polls for the lock in real time.
+                        tokio::time::sleep(Duration::from_millis(millis)).await;
+                        transaction.commit().await.unwrap();
+                    }
+                }
+            });
+        }
+    }
+    (begun, writers)
+}
+
 /// Publishes in a transaction if `number` is even, and otherwise without one.
 async fn request(store: &SqliteStore, number: u64) {
     let event = fresh(number, 1, |_| None, at(0));
@@ -111,23 +136,7 @@ async fn concurrent_requests_share_a_turn_and_do_not_starve_the_worker() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_worker_makes_several_short_calls_per_turn_beside_long_transactions() {
     let fixture = Fixture::new().await;
-    let (begun, mut writers) = (Arc::new(AtomicU64::new(0)), JoinSet::new());
-    for (count, millis) in [(4, 150), (1, 300)] {
-        let process = (fixture.peer().await, Arc::clone(&begun));
-        for (store, begun) in std::iter::repeat_n(process, count) {
-            writers.spawn(async move {
-                loop {
-                    // These writers overload the file, so one of them may time out.
-                    if let Ok(transaction) = store.begin(&TransactionOptions::default()).await {
-                        begun.fetch_add(1, SeqCst);
-                        // sleep: a slow request, because SQLite polls for the lock in real time.
-                        tokio::time::sleep(Duration::from_millis(millis)).await;
-                        transaction.commit().await.unwrap();
-                    }
-                }
-            });
-        }
-    }
+    let (begun, _writers) = slow_requests(&fixture, [(4, 150), (1, 300)]).await;
     let transactions = async |count: u64| {
         let enough = begun.load(SeqCst) + count;
         until("transactions", async || begun.load(SeqCst) >= enough).await;
@@ -139,6 +148,28 @@ async fn a_worker_makes_several_short_calls_per_turn_beside_long_transactions() 
         let first = begun.load(SeqCst);
         let calls = worker.calls_during(transactions(9)).await;
         calls > 2 * (begun.load(SeqCst) - first)
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_quick_request_waits_for_one_long_transaction_of_each_other_process() {
+    let fixture = Fixture::new().await;
+    let (begun, _writers) = slow_requests(&fixture, [(1, 300), (1, 300)]).await;
+    let numbers = AtomicU64::new(0);
+    // On an overloaded machine, a writer can find the lock free between two turns, and overtake.
+    until("twelve requests in a row keep their place", async || {
+        for _ in 0..12 {
+            let earlier = begun.load(SeqCst);
+            until("a transaction", async || begun.load(SeqCst) > earlier).await;
+            let first = begun.load(SeqCst);
+            request(&fixture.store, numbers.fetch_add(1, SeqCst)).await;
+            // The count can include the transaction that begins after the request.
+            if begun.load(SeqCst) - first > 2 {
+                return false;
+            }
+        }
+        true
     })
     .await;
 }

@@ -19,21 +19,17 @@
 //! handlers would take the write lock during the pause.
 //!
 //! Invariant: the gate provides fairness only, and correctness never depends on it. A writer that does not get the gate
-//! within [`GATE_TIMEOUT`], or its turn in the process within [`IN_PROCESS_TIMEOUT`], continues without it and relies
-//! on SQLite's own lock. A frozen process that holds the gate therefore cannot block the others. Only handlers retry
-//! the gate, for up to [`IN_PROCESS_TIMEOUT`], and between retries they let the other writers of their process go first.
+//! within [`GATE_TIMEOUT`] tests whether SQLite's write lock is free. If so, the gate's holder may be frozen, and the
+//! writer continues without the gate. Otherwise it stays in line, because writers that poll for SQLite's lock starve each
+//! other. Handlers always stay in line, and let the other writers of their process go first. After
+//! [`IN_PROCESS_TIMEOUT`], every writer relies on SQLite's own lock.
 //!
-//! A helper thread does the blocking wait for the file locks, so the process keeps its place in the queue while a writer
-//! that has timed out polls for SQLite's lock or retries the gate. The process *keeps* a gate that arrives so late, and
-//! its writers share that turn. Otherwise each of them would wait for another long transaction.
+//! A helper thread does the blocking wait for the file locks, so the process keeps its place in the queue when a writer
+//! times out. The process *keeps* a gate that arrives so late, and its writers share that turn. Otherwise each of them
+//! would wait for another long transaction.
 //!
 //! Invariant: a kept gate admits every writer of the store, including handlers, for [`SHARED_TURN`], and none after
-//! that. A wait for SQLite's lock counts for at most [`PROMPT_BEGIN`], or the timed-out writers of other processes would
-//! use up the turn. The gate is unlocked when the store's last writer leaves, even if it fails or is cancelled.
-//!
-//! A transaction that had to poll shows that the file is busy, so the next writer waits [`GATE_TIMEOUT`] again, during
-//! the first [`IN_PROCESS_TIMEOUT`] of the thread's wait. Otherwise two processes without the gate would pass SQLite's
-//! lock between them, and starve the gate's holder, whose polls have become less frequent than theirs.
+//! that. The gate is unlocked when the store's last writer leaves, even if it fails or is cancelled.
 //!
 //! Races: the gate can arrive just as a writer times out, so the writer closes its channel before it gives up. While the
 //! thread waits or the gate is kept, the process makes no other attempt to lock the files: both attempts would use the
@@ -46,29 +42,30 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, mpsc};
 use std::time::{Duration, Instant};
 
+use sqlx::sqlite::SqliteConnectOptions;
+use sqlx::{ConnectOptions, Connection, Executor};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
 
 use super::breaks::Breaks;
-use super::files::{beside, open_lock_file};
+use super::files::{beside, open_lock_file, thread_name};
 use super::neighbours::Neighbours;
 use crate::background::{elapsed_since, instant, timeout};
+use crate::sqlite::error::is_busy;
 use crate::sqlite::options::BUSY_TIMEOUT;
 
-/// How long a writer waits for the gate, the file lock with which processes take turns to write. After that it relies
-/// on SQLite's own write lock alone.
+/// How long a writer waits for the gate, the file lock with which processes take turns to write, before it tests
+/// SQLite's own write lock.
 const GATE_TIMEOUT: Duration = Duration::from_millis(250);
-/// How long a writer waits for the other writers of its process. It also limits how long handlers keep retrying the
+/// How long a writer waits for the other writers of its process. It also limits how long writers keep retrying the
 /// gate, the file lock with which processes take turns to write, while another process holds it.
 const IN_PROCESS_TIMEOUT: Duration = BUSY_TIMEOUT;
 /// Replaces [`GATE_TIMEOUT`] while the helper thread is still waiting for the gate on behalf of an earlier writer that
 /// has given up. The process that holds the gate is then probably frozen or in a long transaction, so another long wait
 /// is unlikely to succeed.
 const STALLED_GATE_TIMEOUT: Duration = Duration::from_millis(20);
-/// How long a gate that arrived late admits further writers. It covers SQLite's poll interval of 100 ms, and is below
-/// [`GATE_TIMEOUT`], so that it does not make the next process late too.
+/// How long a gate that arrived late admits further writers. It is below [`GATE_TIMEOUT`], so that it does not make the
+/// next process late too.
 const SHARED_TURN: Duration = Duration::from_millis(200);
-/// A `BEGIN` that takes longer than this has polled for SQLite's lock.
-const PROMPT_BEGIN: Duration = Duration::from_millis(20);
 /// Appended to the database's path to name the gate file, which a process locks while it writes.
 const GATE_SUFFIX: &str = ".relaybus-gate";
 /// Appended to the database's path to name the queue file. A process locks it while it waits for its turn to write, so
@@ -99,6 +96,8 @@ pub(crate) struct FairLock {
     opened: Mutex<Option<Opened>>,
     waiting: Arc<Mutex<Waiting>>,
     paths: [PathBuf; 2],
+    /// For the connection that tests SQLite's write lock.
+    probe: SqliteConnectOptions,
     /// Whether this store's last attempt to get its turn to write found another process writing or waiting to write.
     is_contended: AtomicBool,
     breaks: Arc<Breaks>,
@@ -126,11 +125,9 @@ struct Waiting {
     /// The channel to the waiting writer. The helper thread sends it the guard of the file lock that gives this process
     /// its turn to write.
     wanted: Option<oneshot::Sender<Arc<Locked>>>,
-    /// Whether the last transaction since the helper thread began to wait had to poll for SQLite's lock.
-    has_polled: bool,
     /// The number of [`Place`]s.
     places: usize,
-    /// A gate that arrived after its writer had timed out, and the time from which [`SHARED_TURN`] counts.
+    /// A gate that arrived after its writer had timed out, and when it arrived.
     kept: Option<(Arc<Locked>, Instant)>,
 }
 
@@ -166,7 +163,7 @@ impl Drop for Locked {
 #[derive(Debug)]
 pub(crate) struct WritePermit {
     _locked: Option<Arc<Locked>>,
-    place: Place,
+    _place: Place,
     _writer_slot: Option<OwnedSemaphorePermit>,
     _handler: Option<OwnedSemaphorePermit>,
     role: Role,
@@ -179,16 +176,7 @@ impl WritePermit {
     /// long it held that lock. The wait before this call does not count, because those connections could still write.
     pub(crate) fn has_begun(&mut self) {
         self.breaks.wanted();
-        self.extend_turn();
-        lock(&self.place.0).has_polled = elapsed_since(self.since) > PROMPT_BEGIN;
         self.since = instant();
-    }
-
-    /// Extends a shared turn, so that this writer's time so far counts for at most [`PROMPT_BEGIN`].
-    pub(crate) fn extend_turn(&self) {
-        if let Some((_, start)) = &mut lock(&self.place.0).kept {
-            *start = instant().min(*start + elapsed_since(self.since).saturating_sub(PROMPT_BEGIN));
-        }
     }
 }
 
@@ -212,7 +200,14 @@ async fn acquire(writer_slot: &Arc<Semaphore>) -> Option<OwnedSemaphorePermit> {
 
 impl FairLock {
     pub(crate) fn new(database: &Path, neighbours: Arc<Neighbours>) -> Self {
+        let name: String = thread_name(database);
+        let probe = SqliteConnectOptions::new()
+            .filename(database)
+            .busy_timeout(Duration::ZERO);
         Self {
+            probe: probe
+                .thread_name(move |_| name.clone())
+                .disable_statement_logging(),
             writer_slot: Arc::new(Semaphore::new(1)),
             handlers: Arc::new(Semaphore::new(1)),
             opened: Mutex::new(None),
@@ -250,11 +245,14 @@ impl FairLock {
             self.breaks.wanted();
             // If the wait for `writer_slot` timed out, another writer of this process still holds or awaits the file
             // lock with which processes take turns, so waiting for that lock would be pointless.
-            let locked = if writer_slot.is_some() {
-                self.lock_file().await
-            } else {
-                None
-            };
+            let mut locked = None;
+            while writer_slot.is_some() {
+                locked = self.lock_file().await;
+                let may_stay: bool = locked.is_none() && role != Role::Handler;
+                if !(may_stay && self.is_worth_waiting(began) && self.is_being_written().await) {
+                    break;
+                }
+            }
             // `breaks` measures how long the write lock has been free, and shortens the worker's next pause
             // accordingly. Restart that measurement now, so that the wait for another process does not count as free
             // time.
@@ -269,7 +267,7 @@ impl FairLock {
         }
         WritePermit {
             _locked: locked,
-            place,
+            _place: place,
             _writer_slot: writer_slot,
             _handler: handler,
             role,
@@ -278,14 +276,23 @@ impl FairLock {
         }
     }
 
-    /// Whether a handler that timed out waiting for the gate (the file lock with which processes take turns to write)
-    /// must wait again, instead of writing without it. Another process may hold the gate while it pauses to let the
+    /// Whether a writer that timed out waiting for the gate (the file lock with which processes take turns to write)
+    /// may wait again. A handler then always does: another process may hold the gate while it pauses to let the
     /// application's own connections write (see `breaks`), and the handler must not take the write lock from them.
-    /// Handlers that poll for SQLite's lock would also starve each other. The handler's own wait `began` before the
-    /// helper thread's if another writer of this process has taken its turn.
+    /// The writer's own wait `began` before the helper thread's if another writer of this process has taken its turn.
     fn is_worth_waiting(&self, began: Instant) -> bool {
         let since: Option<Instant> = lock(&self.waiting).since;
         since.is_some_and(|since| elapsed_since(since.min(began)) < IN_PROCESS_TIMEOUT)
+    }
+
+    /// Whether another connection holds SQLite's write lock.
+    async fn is_being_written(&self) -> bool {
+        let Ok(mut probe) = self.probe.connect().await else {
+            return false;
+        };
+        let tried = probe.execute("BEGIN IMMEDIATE; ROLLBACK").await;
+        let _ = probe.close().await;
+        tried.is_err_and(|error| is_busy(&error))
     }
 
     async fn lock_file(&self) -> Option<Arc<Locked>> {
@@ -321,9 +328,8 @@ impl FairLock {
             }
             waiting.wanted = Some(wanted);
             let is_first: bool = waiting.since.is_none();
-            waiting.has_polled &= !is_first;
-            let since: Instant = *waiting.since.get_or_insert_with(instant);
-            if is_first || (waiting.has_polled && elapsed_since(since) < IN_PROCESS_TIMEOUT) {
+            waiting.since.get_or_insert_with(instant);
+            if is_first {
                 GATE_TIMEOUT
             } else {
                 STALLED_GATE_TIMEOUT
@@ -372,7 +378,7 @@ fn wait_for_lock(files: &Arc<Files>) {
     }
     let mut waiting = lock(&files.waiting);
     let waited: Duration = waiting.since.take().map_or(Duration::ZERO, elapsed_since);
-    // The send fails if the writer has timed out, unless it is a handler that is retrying.
+    // The send fails if the writer has timed out and is not retrying.
     if let (Some(wanted), Some(locked)) = (waiting.wanted.take(), locked.map(Arc::new))
         && (wanted.send(Arc::clone(&locked)).is_err() || waited >= GATE_TIMEOUT)
         && waiting.places > 0

@@ -230,10 +230,6 @@ impl State {
                 }
             }
         }
-        // The store's own writes are short, so a slow one has polled for SQLite's lock.
-        if role == Role::Background {
-            permit.extend_turn();
-        }
         drop(permit);
         self.connection = Some(connection);
         Ok(results)
