@@ -4,7 +4,7 @@
 //! them, and not all can clear them, but a new connection always works. So after a handler's error that suggests a stale
 //! cache, the store closes the idle connections of the pool for transactions. It closes those in use when they return to its
 //! own pool, or when the bus commits on them, except with SeaORM. Any other can fail later, which repeats the replacement.
-//! It closes nothing unless it can open a new connection, because the old ones may be the application's last.
+//! It closes nothing unless it can open a new connection that can write, because the old ones may be the application's last.
 //!
 //! A replacement does not help if the handler uses another pool, a pooler keeps the statement, or the statement is simply
 //! wrong. The bus then counts the failures as it does for any lasting [`StoreFault`], and replacements become rare.
@@ -69,7 +69,7 @@ impl StaleCaches {
                 *refilled_at = Some(refilled);
                 sleep(refilled.saturating_duration_since(instant() + INTERVAL * BURST)).await;
                 this.is_requested.store(false, Ordering::SeqCst);
-                if let (Some(_), ()) = tokio::join!(can_write(&options), sleep(RETURN_DELAY)) {
+                if let (Some(true), ()) = tokio::join!(can_write(&options), sleep(RETURN_DELAY)) {
                     tracing::info!(
                         "replacing the pool's connections, because a handler's error suggests that a migration has made their caches stale"
                     );

@@ -323,6 +323,16 @@ async fn connections_are_kept_while_no_new_one_can_be_opened() {
     assert_eq!(backends_while_failing(&store, STALE_PLAN, 10).await, 1);
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn connections_are_kept_while_new_ones_are_read_only() {
+    let lab = Lab::<Sqlx09>::open(Route::Direct).await;
+    let pool = ::sqlx_0_9::PgPool::connect(&lab.url).await.unwrap();
+    let options = pool.connect_options().as_ref().clone();
+    pool.set_connect_options(options.options([("default_transaction_read_only", "on")]));
+    let store = PostgresStore::with_pool(pool).build().unwrap();
+    assert_eq!(backends_while_failing(&store, STALE_PLAN, 10).await, 1);
+}
+
 /// Reports the error of `sql` repeatedly, and returns how many connections that took. A replacement adds one.
 async fn backends_while_failing(store: &PostgresStore, sql: &'static str, times: usize) -> usize {
     let mut backends: HashSet<i32> = HashSet::new();
