@@ -64,17 +64,20 @@ impl Endpoint {
         !matches!(&self.url, Url::Fixed(list) if urls_in(list).len() == 1)
     }
 
-    /// Returns the endpoint with the application's current URL, if that has another token than `link`.
+    /// Returns the endpoint with those of the application's current URLs that have another token than `link`.
     pub(super) async fn renewed(&self, link: &Link) -> Result<Self> {
         let list: String = self.urls().await?;
-        let uris = urls_in(&list).into_iter().flat_map(|url| self.parse(url));
-        let tokens = Vec::from_iter(uris.map(|uri| uri.authority.userinfo.password));
-        if tokens.is_empty() || tokens.contains(&link.token) {
+        let mut urls: Vec<&str> = urls_in(&list);
+        urls.retain(|url| {
+            self.parse(url)
+                .is_ok_and(|uri| uri.authority.userinfo.password != link.token)
+        });
+        if urls.is_empty() {
             return Err(unavailable(
                 "the URL is not valid, or still has the expired token",
             ));
         }
-        let (url, tls) = (Url::Fixed(list), self.tls.clone());
+        let (url, tls) = (Url::Fixed(urls.join(",")), self.tls.clone());
         Ok(Self { url, tls })
     }
 

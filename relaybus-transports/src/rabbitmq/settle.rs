@@ -21,6 +21,7 @@ use relaybus::__private::Escaped;
 use relaybus::clock::{Clock, SystemClock, Timestamp};
 use relaybus::transport::Inbox;
 use relaybus::{Error, Result};
+use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
 use super::copy_headers;
@@ -49,6 +50,8 @@ pub(super) struct Settler {
     /// The hash of the message that the consumer is retrying, and when storing it first failed. This survives
     /// reconnects, so that the broker's `consumer_timeout` cannot restart the `redelivery_max_age` period.
     pub(super) waiting: Mutex<Option<(u64, Timestamp)>>,
+    /// Whether the consumer is waiting to retry a message that it could neither store nor copy.
+    pub(super) is_holding: watch::Sender<bool>,
 }
 
 impl Settler {
@@ -109,7 +112,7 @@ impl Settler {
             held = self.bury_among(channel, held, batch.malformed()).await?;
             held = self.put_off(channel, held, &error).await?;
             let delay = Duration::from_millis(self.options.tiers.draw(rounds));
-            if !held.is_empty() && self.wait(channel, delay).await.is_none() {
+            if !held.is_empty() && self.hold(channel, delay).await.is_none() {
                 return Ok(());
             }
             rounds += 1;
@@ -134,6 +137,13 @@ impl Settler {
             self.wait(channel, backoff.next_wait()).await?;
         }
         Some(batch.store(&self.inbox).await)
+    }
+
+    async fn hold(&self, channel: &Channel, delay: Duration) -> Option<()> {
+        self.is_holding.send_replace(true);
+        let waited = self.wait(channel, delay).await;
+        self.is_holding.send_replace(false);
+        waited
     }
 
     /// Sleeps for `delay`. Returns `None` if the transport stops or the channel closes first.
@@ -290,7 +300,7 @@ impl Settler {
                     .await;
             }
             tracing::warn!(transport, error = %Escaped(&error), "could not copy a message to the dead-letter exchange: retrying");
-            if self.wait(channel, backoff.next_wait()).await.is_none() {
+            if self.hold(channel, backoff.next_wait()).await.is_none() {
                 // Return an error, so that the caller does not acknowledge the batch. That would lose this message,
                 // which has no copy yet.
                 return Err(std::io::Error::other(error.to_string()).into());

@@ -32,7 +32,7 @@ struct Issuer {
 #[derive(Clone, Copy)]
 enum Outage {
     Error,
-    /// The expired token, in a list of nodes that changes with each call.
+    /// The expired token, in a list of nodes that changes with each call. It later stays in the list, with a malformed URL.
     OldToken,
 }
 
@@ -51,6 +51,8 @@ async fn the_transport_continues_with_a_new_token() {
         an_irreplaceable_connection_is_kept(&issuer, true).boxed_local(),
         a_consumer_waits_for_a_new_token(&issuer, Outage::Error).boxed_local(),
         a_consumer_waits_for_a_new_token(&issuer, Outage::OldToken).boxed_local(),
+        a_consumer_without_a_token_does_not_block_its_group(&issuer, true).boxed_local(),
+        a_consumer_without_a_token_does_not_block_its_group(&issuer, false).boxed_local(),
     ];
     let scenarios = scenarios.map(|scenario| AssertUnwindSafe(scenario).catch_unwind());
     let results = futures_util::future::join_all(scenarios).await;
@@ -178,7 +180,8 @@ async fn a_consumer_waits_for_a_new_token(issuer: &Issuer, outage: Outage) {
     let renew = move |[old, new]: &[String; 2]| {
         let call = counted.fetch_add(1, SeqCst);
         match (issued.try_acquire().map(SemaphorePermit::forget), outage) {
-            (Ok(()), _) => Ok(new.clone()),
+            (Ok(()), Outage::Error) => Ok(new.clone()),
+            (Ok(()), Outage::OldToken) => Ok(format!("{old},{new},amqp://host:port")),
             (_, Outage::Error) => Err("the issuer is down".into()),
             (_, Outage::OldToken) => Ok(vec![old.as_str(); call + 2].join(",")),
         }
@@ -200,6 +203,27 @@ async fn a_consumer_waits_for_a_new_token(issuer: &Issuer, outage: Outage) {
     .await;
     deliver(&connected(rig.options_at(&rig.direct)).await, &events(2)).await;
     heard.until(2).await;
+}
+
+/// The consumer can copy a message neither to the dead-letter queue nor to a retry queue.
+async fn a_consumer_without_a_token_does_not_block_its_group(issuer: &Issuer, is_malformed: bool) {
+    let (rig, heard) = issuer.rig();
+    let rig = rig.ordered();
+    let redeclaring = |options: RabbitMqOptions, _: &str| options.redeclare_interval(SOON * 4);
+    let down = |_: &[String; 2]| Err("the issuer is down".into());
+    let transport = issuer.expired_with(&rig, &heard, redeclaring, down).await;
+    until("the token is refused", async || !refusals(&rig).is_empty()).await;
+    let healthy = rig.options_at(&rig.direct).build().unwrap();
+    let heard_by_healthy = Listener::new(PATIENCE);
+    subscribe(&healthy, heard_by_healthy.clone()).await.unwrap();
+    if is_malformed {
+        rig.put_plain(THERE, b"malformed", Default::default()).await;
+    } else {
+        heard.fail_always(true);
+    }
+    deliver(&healthy, &events(3)).await;
+    heard_by_healthy.until(3).await;
+    until("not ready", async || !transport.is_ready()).await;
 }
 
 impl Issuer {
