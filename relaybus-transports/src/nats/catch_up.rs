@@ -44,12 +44,12 @@ impl Reader {
                     batch.push(delivery);
                 }
             }
-            self.settle(&batch, progress, &mut verified).await?;
+            self.settle(&batch, progress, &mut verified, false).await?;
         }
         Ok(())
     }
 
-    fn read_stored(&self, stored: &Value, deliveries: u64) -> Option<(u64, Delivery)> {
+    fn read_stored(&self, stored: &Value, deliveries: u64) -> Option<(u64, Delivery<'static>)> {
         let Consumer { stream, name, .. } = &self.consumer;
         let bytes = |field: &str| BASE64_STANDARD.decode(text(stored, field)).ok();
         let (sequence, time) = (stored["seq"].as_u64()?, text(stored, "time").parse().ok()?);
@@ -64,11 +64,12 @@ impl Reader {
                 sequence,
                 time,
                 headers,
-                bytes("data")?,
-            ),
+                &bytes("data")?,
+            )
+            .into_owned(),
             // The server identifies the message by its stream sequence number. A 2.10 cluster ignores the
             // acknowledgement if its consumer sequence number is not above the ack floor's.
-            ack_subject: format!("$JS.ACK.{stream}.{name}.1.{sequence}.{deliveries}.0.0"),
+            ack_subject: format!("$JS.ACK.{stream}.{name}.1.{sequence}.{deliveries}.0.0").into(),
         };
         Some((sequence, delivery))
     }

@@ -3,6 +3,8 @@
 
 use async_nats::HeaderMap;
 use relaybus::{Error, Result};
+use serde::Deserialize;
+use serde::de::IgnoredAny;
 use serde_json::{Value, json};
 
 use super::connection::Connection;
@@ -82,9 +84,17 @@ impl Connection {
     }
 }
 
+/// A stream's response to a message.
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct Receipt {
+    stream: Option<IgnoredAny>,
+    seq: u64,
+    error: Value,
+}
+
 fn confirmation(subject: &str, response: &[u8]) -> Result<()> {
-    let response: Value = serde_json::from_slice(response).unwrap_or_default();
-    let (error, is_from_stream) = (&response["error"], response["stream"].is_string());
+    let Receipt { stream, seq, error } = serde_json::from_slice(response).unwrap_or_default();
     let description = &error["description"];
     if error["err_code"]
         .as_u64()
@@ -101,7 +111,7 @@ fn confirmation(subject: &str, response: &[u8]) -> Result<()> {
             subject,
             format!("the stream reports {description}, so check its limits and the server's log"),
         ))
-    } else if !is_from_stream {
+    } else if stream.is_none() {
         Err(rejected(
             subject,
             format!(
@@ -109,7 +119,7 @@ fn confirmation(subject: &str, response: &[u8]) -> Result<()> {
                 stream_command(subject)
             ),
         ))
-    } else if response["seq"].as_u64() > Some(0) {
+    } else if seq > 0 {
         Ok(())
     } else {
         // A cluster reports a duplicate with the number 0 while the first copy is not yet replicated.

@@ -2,7 +2,7 @@
 
 use std::borrow::Cow;
 
-use async_nats::HeaderMap;
+use async_nats::{HeaderMap, HeaderName};
 use percent_encoding::{AsciiSet, CONTROLS, percent_decode, percent_encode};
 use relaybus::clock::Timestamp;
 use relaybus::codec::{Binding, Message, Position};
@@ -21,6 +21,18 @@ const ESCAPED: &str = "relaybus-h-";
 const VALUE: &AsciiSet = &CONTROLS.add(b' ').add(b'"').add(b'%');
 const NAME: &AsciiSet = &VALUE.add(b':');
 
+/// The attributes of most messages. The client would check and copy any other name.
+const USUAL: [&str; 8] = [
+    "ce-specversion",
+    "ce-id",
+    "ce-type",
+    "ce-source",
+    "ce-time",
+    "ce-datacontenttype",
+    "ce-subject",
+    "ce-correlationid",
+];
+
 /// Returns the headers to send. The stream deduplicates the message by the parts of `identity`.
 pub(super) fn write_headers(message: &Message<'_>, identity: [&str; 3]) -> HeaderMap {
     let mut headers = HeaderMap::new();
@@ -31,6 +43,10 @@ pub(super) fn write_headers(message: &Message<'_>, identity: [&str; 3]) -> Heade
     );
     let encoded = |value: &[u8]| Cow::from(percent_encode(value, VALUE)).into_owned();
     for (name, value) in &message.headers {
+        if let Some(name) = USUAL.iter().find(|usual| *usual == name) {
+            headers.append(HeaderName::from_static(name), encoded(value));
+            continue;
+        }
         let is_plain = !name.is_empty()
             && name
                 .bytes()
@@ -59,17 +75,17 @@ fn is_carried_unchanged(value: &str) -> bool {
 }
 
 /// Builds the message that a codec decodes. A delivery and a read from the stream must give the same message.
-pub(super) fn read(
-    subject: &str,
+pub(super) fn read<'m>(
+    subject: &'m str,
     sequence: u64,
     time: Timestamp,
-    mut headers: Vec<(&str, &[u8])>,
-    body: Vec<u8>,
-) -> Message<'static> {
+    mut headers: Vec<(&'m str, &'m [u8])>,
+    body: &'m [u8],
+) -> Message<'m> {
     // The inbox tells the messages of a recreated stream apart only by times in whole milliseconds.
     let time = Timestamp::from_micros(time.as_millis().saturating_mul(1000));
     let mut message = Message::new(Binding::Nats).with_timestamp(time);
-    message.destination = subject.to_owned().into();
+    message.destination = subject.into();
     message.position = Some(Position {
         partition: 0,
         offset: sequence.cast_signed(),
@@ -79,18 +95,16 @@ pub(super) fn read(
     headers.sort_by_key(|(name, _)| *name);
     message.headers.reserve(headers.len());
     for (name, value) in headers {
-        let decoded = || Cow::Owned(Cow::from(percent_decode(value)).into_owned());
+        let decoded = || Cow::from(percent_decode(value));
         if let Some(name) = name.strip_prefix(ESCAPED) {
             let name = percent_decode(name.as_bytes()).decode_utf8_lossy();
-            message.headers.push((name.into_owned().into(), decoded()));
+            message.headers.push((name, decoded()));
         } else if name == KEY {
             message.key = Some(decoded());
         } else if starts_with(name, ATTRIBUTE) {
-            message.headers.push((name.to_owned().into(), decoded()));
+            message.headers.push((name.into(), decoded()));
         } else if name == MESSAGE_ID || !starts_with(name, SERVERS) {
-            message
-                .headers
-                .push((name.to_owned().into(), value.to_vec().into()));
+            message.headers.push((name.into(), value.into()));
         }
     }
     message

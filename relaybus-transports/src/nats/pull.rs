@@ -73,7 +73,7 @@ impl Reader {
                 let passed = sequences.filter(|sequence| *sequence < progress.range.0);
                 *below_floor = passed.chain(*below_floor).min();
                 if !batch.is_empty() {
-                    self.settle(&batch, progress, &mut verified).await?;
+                    self.settle(&batch, progress, &mut verified, false).await?;
                 }
                 return Ok(expected > Some(first));
             }
@@ -91,7 +91,9 @@ impl Reader {
                 }
             }
             if !batch.is_empty() || unsent.is_ok() && expected.is_some() {
-                self.settle(&batch, progress, &mut verified).await?;
+                let is_followed = batch.len() == BATCH_SIZE && remaining > 0;
+                self.settle(&batch, progress, &mut verified, is_followed)
+                    .await?;
             }
             unsent?;
         }
@@ -137,11 +139,11 @@ fn unsent(end: &async_nats::Message) -> Result<usize> {
 }
 
 /// Returns a first delivery with its consumer sequence number, and `None` for a redelivery.
-fn first_delivery(response: &async_nats::Message) -> Option<(u64, Delivery)> {
+fn first_delivery(response: &async_nats::Message) -> Option<(u64, Delivery<'_>)> {
     let [1, sequence, number, nanoseconds] = numbers(response)? else {
         return None;
     };
-    let ack_subject = response.reply.as_ref()?.to_string();
+    let ack_subject = response.reply.clone()?;
     let headers = response.headers.iter().flat_map(HeaderMap::iter);
     let headers = headers.flat_map(|(name, values)| {
         values
@@ -149,7 +151,7 @@ fn first_delivery(response: &async_nats::Message) -> Option<(u64, Delivery)> {
             .map(move |value| (name.as_ref(), value.as_ref()))
     });
     let time = Timestamp::from_micros((nanoseconds / 1000).cast_signed());
-    let body = response.payload.to_vec();
+    let body = &response.payload;
     let message = message::read(&response.subject, sequence, time, headers.collect(), body);
     Some((
         number,

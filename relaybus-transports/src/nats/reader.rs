@@ -11,6 +11,7 @@
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use async_nats::Subject;
 use relaybus::__private::Escaped;
 use relaybus::Error;
 use relaybus::codec::Message;
@@ -20,7 +21,8 @@ use super::connection::Connection;
 use super::consumer::Consumer;
 use crate::shared::background::lock;
 
-pub(super) const BATCH_SIZE: usize = 200;
+/// One batch arrives while another is stored, and a consumer allows 1,000 unacknowledged messages by default.
+pub(super) const BATCH_SIZE: usize = 500;
 pub(super) const BATCH_BYTES: usize = 4 << 20;
 /// A standby polls the consumer after between half of this time and all of it.
 pub(super) const POLL_INTERVAL: Duration = Duration::from_secs(2);
@@ -36,9 +38,9 @@ pub(super) struct Reader {
 }
 
 /// A message of the stream, and the subject that acknowledges it.
-pub(super) struct Delivery {
-    pub(super) message: Message<'static>,
-    pub(super) ack_subject: String,
+pub(super) struct Delivery<'m> {
+    pub(super) message: Message<'m>,
+    pub(super) ack_subject: Subject,
 }
 
 impl Reader {

@@ -23,12 +23,13 @@ const ACK: &str = "+ACK";
 
 impl Reader {
     /// Retries until the batch is stored or the transport closes. `verified` is when the consumer was last known to be
-    /// the one that `progress` describes.
+    /// the one that `progress` describes. If the batch `is_followed` by another, this awaits no acknowledgement.
     pub(super) async fn settle(
         &self,
-        deliveries: &[Delivery],
+        deliveries: &[Delivery<'_>],
         progress: &Progress,
         verified: &mut Instant,
+        is_followed: bool,
     ) -> Result<()> {
         let connection = &*self.connection;
         let messages = deliveries.iter().map(|delivery| &delivery.message);
@@ -54,10 +55,10 @@ impl Reader {
             }
             *verified = now();
         }
-        self.acknowledge(deliveries).await
+        self.acknowledge(deliveries, is_followed).await
     }
 
-    async fn store(&self, batch: &Batch, deliveries: &[Delivery]) -> Result<()> {
+    async fn store(&self, batch: &Batch, deliveries: &[Delivery<'_>]) -> Result<()> {
         for invalid in batch.store(&self.inbox).await? {
             self.dead_letter(&deliveries[invalid.index].message, &invalid)
                 .await?;
@@ -107,16 +108,19 @@ impl Reader {
         })
     }
 
-    /// Waits only for the last acknowledgement. If an earlier one is lost, a member catches up.
-    async fn acknowledge(&self, deliveries: &[Delivery]) -> Result<()> {
+    /// Waits at most for the last acknowledgement. If an earlier one is lost, a member catches up.
+    async fn acknowledge(&self, deliveries: &[Delivery<'_>], is_followed: bool) -> Result<()> {
         let Some((last, others)) = deliveries.split_last() else {
             return Ok(());
         };
         let connection = &*self.connection;
         let client = connection.client()?;
-        for delivery in others {
+        for delivery in if is_followed { deliveries } else { others } {
             let sending = client.publish(delivery.ack_subject.clone(), ACK.into());
             sending.await.map_err(|_| connection.lost())?;
+        }
+        if is_followed {
+            return Ok(());
         }
         let response = connection.request(&last.ack_subject, HeaderMap::new(), ACK.into());
         response.await?.map(drop).ok_or_else(|| {
