@@ -40,21 +40,21 @@ pub(super) async fn a_healthy_member_never_catches_up(setup: Setup) {
 pub(super) async fn a_frozen_member_is_replaced(setup: Setup) {
     let site = setup.start("");
     let sender = site.sender().await;
-    send_numbers(&sender, 0..500).await;
+    send_numbers(&sender, 0..1200).await;
     let (frozen, proxy) = behind_proxy(&site, Hang::BeforeStoring).await;
     until("the member holds a batch", || frozen.is_hanging()).await;
     proxy.stall();
     let _others = site.members(Hang::Never).await;
-    site.expect(0..500).await;
+    site.expect(0..1200).await;
     proxy.resume();
     frozen.hang(Hang::Never);
-    send_numbers(&sender, 500..800).await;
-    site.expect(0..800).await;
+    send_numbers(&sender, 1200..1500).await;
+    site.expect(0..1500).await;
 }
 
 pub(super) async fn lost_acknowledgements_are_repeated(setup: Setup) {
     let site = setup.start("");
-    send_numbers(&site.sender().await, 0..500).await;
+    send_numbers(&site.sender().await, 0..1200).await;
     let (member, proxy) = behind_proxy(&site, Hang::AfterStoring).await;
     until("the member has stored a batch", || member.is_hanging()).await;
     proxy.stall();
@@ -62,7 +62,7 @@ pub(super) async fn lost_acknowledgements_are_repeated(setup: Setup) {
     until("the member acknowledges", || !member.is_hanging()).await;
     proxy.cut();
     proxy.resume();
-    site.expect(0..500).await;
+    site.expect(0..1200).await;
 }
 
 pub(super) async fn a_database_outage_outlasts_the_ack_wait(setup: Setup) {
@@ -70,7 +70,7 @@ pub(super) async fn a_database_outage_outlasts_the_ack_wait(setup: Setup) {
     site.add_consumer("ack_wait", json!(1_000_000_000));
     site.heard.fail_always(true);
     let members = site.members(Hang::Never).await;
-    send_numbers(&site.sender().await, 0..500).await;
+    send_numbers(&site.sender().await, 0..1200).await;
     // The delays before a seventh attempt add up to more than three seconds.
     let is_retrying = |member: &Member| member.batches() >= 7 && !member.transport.is_ready();
     until("every member retries and is not ready", || {
@@ -78,7 +78,7 @@ pub(super) async fn a_database_outage_outlasts_the_ack_wait(setup: Setup) {
     })
     .await;
     site.heard.fail_always(false);
-    site.expect(0..500).await;
+    site.expect(0..1200).await;
     until("every member is ready", || {
         members.iter().all(|member| member.transport.is_ready())
     })
