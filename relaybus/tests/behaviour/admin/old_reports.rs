@@ -1,7 +1,7 @@
 //! Cleaning up a month of reports that brief jobs have left, on a slow store.
 
 use std::ops::Range;
-use std::sync::atomic::{AtomicUsize, Ordering::SeqCst};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::SeqCst};
 
 use relaybus::admin::NeedKind;
 use relaybus::clock::Timestamp;
@@ -24,6 +24,7 @@ struct Slow {
     largest_read: AtomicUsize,
     /// Further writes of reports fail.
     writes_left: AtomicUsize,
+    hides_sessions: AtomicBool,
 }
 
 async fn bus() -> RelayBus<Slow> {
@@ -42,6 +43,7 @@ async fn bus() -> RelayBus<Slow> {
         inner,
         largest_read: 0.into(),
         writes_left: usize::MAX.into(),
+        hides_sessions: false.into(),
     };
     let mail = Handler::new("mail", |_: Envelope<Note>, _| async {});
     builder(store).handler(mail).build().unwrap()
@@ -111,6 +113,23 @@ async fn a_purge_keeps_the_report_of_a_silent_worker_until_its_session_has_ended
     assert_eq!(rows(&bus, ReportKind::EndedWorker).await.len(), 1);
 }
 
+#[tokio::test(start_paused = true)]
+async fn a_purge_that_cannot_read_sessions_still_merges_hours() {
+    let bus = bus().await;
+    bus.start().await.unwrap();
+    pass(secs(15)).await;
+    bus.store().writes_left.store(0, SeqCst);
+    bus.stop().await.unwrap();
+    pass(secs(600)).await;
+    assert_eq!(rows(&bus, ReportKind::Hour).await, []);
+
+    bus.store().writes_left.store(usize::MAX, SeqCst);
+    bus.store().hides_sessions.store(true, SeqCst);
+    bus.purge_expired().await.unwrap();
+    assert_eq!(rows(&bus, ReportKind::Worker).await.len(), 1);
+    assert_ne!(rows(&bus, ReportKind::Hour).await, []);
+}
+
 impl Slow {
     fn write<'a>(&'a self, write: impl FnOnce() -> Answer<'a, ()> + Send + 'a) -> Answer<'a, ()> {
         Box::pin(async move {
@@ -177,6 +196,13 @@ impl AdminStore for Slow {
         self.write(move || self.inner.delete_reports(kind, range, name))
     }
 
+    fn sessions(&self, now: Timestamp, steady: Timestamp) -> Answer<'_, Vec<Session>> {
+        if self.hides_sessions.load(SeqCst) {
+            return Box::pin(async { Err(Error::store("permission denied", None)) });
+        }
+        AdminStore::sessions(&self.inner, now, steady)
+    }
+
     forward! {
         queues(counting: Counting, now: Timestamp) -> Vec<Queue>;
         page(listing: &'a Listing, after: Option<&'a str>, limit: usize) -> Page<Delivery>;
@@ -185,7 +211,6 @@ impl AdminStore for Slow {
         dead_groups(handler: Option<&'a HandlerId>, counted: u64, limit: usize) -> Vec<DeadGroup>;
         count_dead(range: &'a DeadRange, counting: Counting) -> Count;
         events(search: EventSearch<'a>, limit: usize) -> Page<StoredEvent>;
-        sessions(now: Timestamp, steady: Timestamp) -> Vec<Session>;
         pauses() -> Vec<Pause>;
         step(step: &'a Step) -> Record;
         records(before: Option<u64>, limit: usize) -> Vec<Record>;
