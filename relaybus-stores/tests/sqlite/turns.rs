@@ -8,6 +8,8 @@ use futures_util::future::join_all;
 use relaybus::store::{EventStore, StoreTransaction, TransactionOptions, TurnRequest};
 use relaybus_servers::wait::until;
 use relaybus_stores::SqliteStore;
+use sqlx::sqlite::SqliteConnectOptions;
+use sqlx::{ConnectOptions, Executor};
 use tokio::task::JoinSet;
 
 use crate::kit::{Fixture, LEASE, Worker, at, fresh};
@@ -166,6 +168,26 @@ async fn a_quick_request_waits_for_one_long_transaction_of_each_other_process() 
             request(&fixture.store, numbers.fetch_add(1, SeqCst)).await;
             // The count can include the transaction that begins after the request.
             if begun.load(SeqCst) - first > 2 {
+                return false;
+            }
+        }
+        true
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn another_connection_writes_between_the_long_transactions_of_two_processes() {
+    let fixture = Fixture::new().await;
+    let options = SqliteConnectOptions::new().filename(fixture.folder.path().join("bus.db"));
+    let mut own = options.connect().await.unwrap();
+    let (begun, _writers) = slow_requests(&fixture, [(1, 400), (1, 400)]).await;
+    // The connection polls, so it can miss every gap of its five seconds.
+    until("five writes in a row succeed", async || {
+        for _ in 0..5 {
+            let enough = begun.load(SeqCst) + 2;
+            until("transactions", async || begun.load(SeqCst) >= enough).await;
+            if own.execute("BEGIN IMMEDIATE; COMMIT").await.is_err() {
                 return false;
             }
         }

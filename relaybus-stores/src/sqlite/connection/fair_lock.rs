@@ -24,6 +24,9 @@
 //! other. Handlers always stay in line, and let the other writers of their process go first. After
 //! [`IN_PROCESS_TIMEOUT`], every writer relies on SQLite's own lock.
 //!
+//! An application whose own transactions are slow leaves a [`GAP`] after such a wait. Otherwise two such processes would
+//! pass the write lock directly to each other, and starve the connections that poll for it.
+//!
 //! A helper thread does the blocking wait for the file locks, so the process keeps its place in the queue when a writer
 //! times out. The process *keeps* a gate that arrives so late, and its writers share that turn. Otherwise each of them
 //! would wait for another long transaction.
@@ -49,7 +52,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
 use super::breaks::Breaks;
 use super::files::{beside, open_lock_file, thread_name};
 use super::neighbours::Neighbours;
-use crate::background::{elapsed_since, instant, timeout};
+use crate::background::{elapsed_since, instant, sleep, timeout};
 use crate::sqlite::error::is_busy;
 use crate::sqlite::options::BUSY_TIMEOUT;
 
@@ -66,6 +69,8 @@ const STALLED_GATE_TIMEOUT: Duration = Duration::from_millis(20);
 /// How long a gate that arrived late admits further writers. It is below [`GATE_TIMEOUT`], so that it does not make the
 /// next process late too.
 const SHARED_TURN: Duration = Duration::from_millis(200);
+/// Connections that poll for SQLite's lock every 100 ms find one of a few gaps of this length.
+const GAP: Duration = Duration::from_millis(40);
 /// Appended to the database's path to name the gate file, which a process locks while it writes.
 const GATE_SUFFIX: &str = ".relaybus-gate";
 /// Appended to the database's path to name the queue file. A process locks it while it waits for its turn to write, so
@@ -125,6 +130,8 @@ struct Waiting {
     /// The channel to the waiting writer. The helper thread sends it the guard of the file lock that gives this process
     /// its turn to write.
     wanted: Option<oneshot::Sender<Arc<Locked>>>,
+    /// Whether the last foreground transaction took longer than [`GATE_TIMEOUT`].
+    is_slow: bool,
     /// The number of [`Place`]s.
     places: usize,
     /// A gate that arrived after its writer had timed out, and when it arrived.
@@ -163,7 +170,7 @@ impl Drop for Locked {
 #[derive(Debug)]
 pub(crate) struct WritePermit {
     _locked: Option<Arc<Locked>>,
-    _place: Place,
+    place: Place,
     _writer_slot: Option<OwnedSemaphorePermit>,
     _handler: Option<OwnedSemaphorePermit>,
     role: Role,
@@ -182,6 +189,9 @@ impl WritePermit {
 
 impl Drop for WritePermit {
     fn drop(&mut self) {
+        if self.role == Role::Foreground {
+            lock(&self.place.0).is_slow = elapsed_since(self.since) > GATE_TIMEOUT;
+        }
         self.breaks.released(match self.role {
             Role::Handler | Role::Background => elapsed_since(self.since),
             Role::Foreground => Duration::ZERO,
@@ -245,14 +255,11 @@ impl FairLock {
             self.breaks.wanted();
             // If the wait for `writer_slot` timed out, another writer of this process still holds or awaits the file
             // lock with which processes take turns, so waiting for that lock would be pointless.
-            let mut locked = None;
-            while writer_slot.is_some() {
-                locked = self.lock_file().await;
-                let may_stay: bool = locked.is_none() && role != Role::Handler;
-                if !(may_stay && self.is_worth_waiting(began) && self.is_being_written().await) {
-                    break;
-                }
-            }
+            let locked = match (&writer_slot, role) {
+                (None, _) => None,
+                (_, Role::Handler) => self.lock_file(false).await,
+                _ => self.lock_file_while_written(role, began).await,
+            };
             // `breaks` measures how long the write lock has been free, and shortens the worker's next pause
             // accordingly. Restart that measurement now, so that the wait for another process does not count as free
             // time.
@@ -267,13 +274,26 @@ impl FairLock {
         }
         WritePermit {
             _locked: locked,
-            _place: place,
+            place,
             _writer_slot: writer_slot,
             _handler: handler,
             role,
             since: instant(),
             breaks: Arc::clone(&self.breaks),
         }
+    }
+
+    /// Waits for the gate for as long as another connection holds SQLite's write lock.
+    async fn lock_file_while_written(&self, role: Role, began: Instant) -> Option<Arc<Locked>> {
+        let mut locked = self.lock_file(false).await;
+        let is_late: bool = locked.is_none() && self.is_worth_waiting(began);
+        while locked.is_none() && self.is_worth_waiting(began) && self.is_being_written().await {
+            locked = self.lock_file(true).await;
+        }
+        if is_late && role == Role::Foreground && lock(&self.waiting).is_slow {
+            sleep(GAP).await;
+        }
+        locked
     }
 
     /// Whether a writer that timed out waiting for the gate (the file lock with which processes take turns to write)
@@ -295,7 +315,7 @@ impl FairLock {
         tried.is_err_and(|error| is_busy(&error))
     }
 
-    async fn lock_file(&self) -> Option<Arc<Locked>> {
+    async fn lock_file(&self, is_retry: bool) -> Option<Arc<Locked>> {
         let (wanted, mut granted) = oneshot::channel();
         let limit = {
             let mut opened = self.opened.lock().unwrap_or_else(PoisonError::into_inner);
@@ -329,7 +349,7 @@ impl FairLock {
             waiting.wanted = Some(wanted);
             let is_first: bool = waiting.since.is_none();
             waiting.since.get_or_insert_with(instant);
-            if is_first {
+            if is_first || is_retry {
                 GATE_TIMEOUT
             } else {
                 STALLED_GATE_TIMEOUT
