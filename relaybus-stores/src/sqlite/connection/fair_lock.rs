@@ -211,11 +211,10 @@ async fn acquire(writer_slot: &Arc<Semaphore>) -> Option<OwnedSemaphorePermit> {
 impl FairLock {
     pub(crate) fn new(database: &Path, neighbours: Arc<Neighbours>) -> Self {
         let name: String = thread_name(database);
-        let probe = SqliteConnectOptions::new()
-            .filename(database)
-            .busy_timeout(Duration::ZERO);
         Self {
-            probe: probe
+            probe: SqliteConnectOptions::new()
+                .filename(database)
+                .busy_timeout(Duration::ZERO)
                 .thread_name(move |_| name.clone())
                 .disable_statement_logging(),
             writer_slot: Arc::new(Semaphore::new(1)),
