@@ -66,6 +66,8 @@ async fn slow_requests(
                         tokio::time::sleep(Duration::from_millis(millis)).await;
                         transaction.commit().await.unwrap();
                     }
+                    // Once the file is deleted, `begin` fails without yielding, and the task could never be aborted.
+                    tokio::task::yield_now().await;
                 }
             });
         }
