@@ -228,7 +228,6 @@ async fn a_handler_waits_for_a_slow_process_but_not_forever_for_a_frozen_one() {
 }
 
 /// The waits for the gate are in virtual time.
-/// The times are virtual.
 #[tokio::test(start_paused = true)]
 async fn a_frozen_process_delays_other_writes_by_250_ms_once_and_then_by_20_ms() {
     use super::connection::fair_lock::{FairLock, Role};

@@ -397,7 +397,7 @@ fn wait_for_lock(files: &Arc<Files>) {
     }
     let mut waiting = lock(&files.waiting);
     let waited: Duration = waiting.since.take().map_or(Duration::ZERO, elapsed_since);
-    // The send fails if the writer has timed out and is not retrying.
+    // The send fails if the writer has timed out and has not begun another wait.
     if let (Some(wanted), Some(locked)) = (waiting.wanted.take(), locked.map(Arc::new))
         && (wanted.send(Arc::clone(&locked)).is_err() || waited >= GATE_TIMEOUT)
         && waiting.places > 0
