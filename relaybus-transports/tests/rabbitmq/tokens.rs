@@ -1,5 +1,6 @@
 //! OAuth 2 tokens that expire while their connections are open. The scenarios share a broker, because it starts slowly.
 
+use std::future::{pending, ready};
 use std::io::Write;
 use std::panic::AssertUnwindSafe;
 use std::process::{Command, Stdio};
@@ -36,6 +37,9 @@ enum Outage {
     OldToken,
 }
 
+/// The application function's answer, or `None` if the function never returns.
+type Answer = Option<Result<String, BoxError>>;
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_transport_continues_with_a_new_token() {
     let issuer = Issuer::start();
@@ -51,8 +55,9 @@ async fn the_transport_continues_with_a_new_token() {
         an_irreplaceable_connection_is_kept(&issuer, true).boxed_local(),
         a_consumer_waits_for_a_new_token(&issuer, Outage::Error).boxed_local(),
         a_consumer_waits_for_a_new_token(&issuer, Outage::OldToken).boxed_local(),
-        a_consumer_without_a_token_does_not_block_its_group(&issuer, true).boxed_local(),
-        a_consumer_without_a_token_does_not_block_its_group(&issuer, false).boxed_local(),
+        a_consumer_without_a_token_does_not_block_its_group(&issuer, true, down).boxed_local(),
+        a_consumer_without_a_token_does_not_block_its_group(&issuer, false, down).boxed_local(),
+        a_consumer_without_a_token_does_not_block_its_group(&issuer, false, |_| None).boxed_local(),
     ];
     let scenarios = scenarios.map(|scenario| AssertUnwindSafe(scenario).catch_unwind());
     let results = futures_util::future::join_all(scenarios).await;
@@ -177,13 +182,13 @@ async fn a_consumer_waits_for_a_new_token(issuer: &Issuer, outage: Outage) {
     let (rig, heard) = issuer.rig();
     let (calls, tokens) = (Arc::new(AtomicUsize::new(0)), Arc::new(Semaphore::new(0)));
     let (counted, issued) = (calls.clone(), tokens.clone());
-    let renew = move |[old, new]: &[String; 2]| {
+    let renew = move |urls @ [old, new]: &[String; 2]| {
         let call = counted.fetch_add(1, SeqCst);
         match (issued.try_acquire().map(SemaphorePermit::forget), outage) {
-            (Ok(()), Outage::Error) => Ok(new.clone()),
-            (Ok(()), Outage::OldToken) => Ok(format!("{old},{new},amqp://host:port")),
-            (_, Outage::Error) => Err("the issuer is down".into()),
-            (_, Outage::OldToken) => Ok(vec![old.as_str(); call + 2].join(",")),
+            (Ok(()), Outage::Error) => Some(Ok(new.clone())),
+            (Ok(()), Outage::OldToken) => Some(Ok(format!("{old},{new},amqp://host:port"))),
+            (_, Outage::Error) => down(urls),
+            (_, Outage::OldToken) => Some(Ok(vec![old.as_str(); call + 2].join(","))),
         }
     };
     let redeclaring = |options: RabbitMqOptions, _: &str| options.redeclare_interval(SOON * 4);
@@ -206,12 +211,17 @@ async fn a_consumer_waits_for_a_new_token(issuer: &Issuer, outage: Outage) {
 }
 
 /// The consumer can copy a message neither to the dead-letter queue nor to a retry queue.
-async fn a_consumer_without_a_token_does_not_block_its_group(issuer: &Issuer, is_malformed: bool) {
+async fn a_consumer_without_a_token_does_not_block_its_group(
+    issuer: &Issuer,
+    is_malformed: bool,
+    renew: fn(&[String; 2]) -> Answer,
+) {
     let (rig, heard) = issuer.rig();
     let rig = rig.ordered();
-    let redeclaring = |options: RabbitMqOptions, _: &str| options.redeclare_interval(SOON * 4);
-    let down = |_: &[String; 2]| Err("the issuer is down".into());
-    let transport = issuer.expired_with(&rig, &heard, redeclaring, down).await;
+    let adjust = |options: RabbitMqOptions, _: &str| {
+        options.redeclare_interval(SOON * 4).startup_timeout(NEVER)
+    };
+    let transport = issuer.expired_with(&rig, &heard, adjust, renew).await;
     until("the token is refused", async || !refusals(&rig).is_empty()).await;
     let healthy = rig.options_at(&rig.direct).build().unwrap();
     let heard_by_healthy = Listener::new(PATIENCE);
@@ -255,7 +265,7 @@ impl Issuer {
         heard: &Listener,
         adjust: impl Fn(RabbitMqOptions, &str) -> RabbitMqOptions,
     ) -> RabbitMqTransport {
-        let renew = |[_, new]: &[String; 2]| Ok(new.clone());
+        let renew = |[_, new]: &[String; 2]| Some(Ok(new.clone()));
         self.expired_with(rig, heard, adjust, renew).await
     }
 
@@ -265,16 +275,19 @@ impl Issuer {
         rig: &Rig,
         heard: &Listener,
         adjust: impl Fn(RabbitMqOptions, &str) -> RabbitMqOptions,
-        renew: impl Fn(&[String; 2]) -> Result<String, BoxError> + Clone + Send + Sync + 'static,
+        renew: impl Fn(&[String; 2]) -> Answer + Clone + Send + Sync + 'static,
     ) -> RabbitMqTransport {
         let mut lifetime = 8;
         loop {
             let expiry = now() + lifetime;
             let urls = [expiry, expiry + NEVER.as_secs()].map(|expiry| self.url(rig, expiry));
             let (first, renew) = (urls[0].clone(), renew.clone());
-            let url = move || match now() < expiry {
-                true => std::future::ready(Ok(urls[0].clone())),
-                false => std::future::ready(renew(&urls)),
+            let url = move || {
+                let answer: Answer = match now() < expiry {
+                    true => Some(Ok(urls[0].clone())),
+                    false => renew(&urls),
+                };
+                answer.map_or_else(|| pending().boxed(), |answer| ready(answer).boxed())
             };
             let options = rig.configure(RabbitMqTransport::builder_with(url));
             let transport = adjust(options.redeclare_interval(NEVER), &first)
@@ -312,6 +325,10 @@ impl Issuer {
         rig.url
             .replace("guest:guest", &format!("service:{content}.{signature}"))
     }
+}
+
+fn down(_urls: &[String; 2]) -> Answer {
+    Some(Err("the issuer is down".into()))
 }
 
 async fn send_as_guest(rig: &Rig) {
