@@ -180,10 +180,14 @@ async fn a_quick_request_waits_for_one_long_transaction_of_each_other_process() 
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn another_connection_writes_between_the_long_transactions_of_two_processes() {
+    join_all([[400, 400], [400, 200], [1_000, 100]].map(writes_between_transactions)).await;
+}
+
+async fn writes_between_transactions(millis: [u64; 2]) {
     let fixture = Fixture::new().await;
     let options = SqliteConnectOptions::new().filename(fixture.folder.path().join("bus.db"));
     let mut own = options.connect().await.unwrap();
-    let (begun, _writers) = slow_requests(&fixture, [(1, 400), (1, 400)]).await;
+    let (begun, _writers) = slow_requests(&fixture, millis.map(|millis| (1, millis))).await;
     // The connection polls, so it can miss every gap of its five seconds.
     until("five writes in a row succeed", async || {
         for _ in 0..5 {

@@ -69,7 +69,7 @@ const STALLED_GATE_TIMEOUT: Duration = Duration::from_millis(20);
 /// How long a gate that arrived late admits further writers. It is below [`GATE_TIMEOUT`], so that it does not make the
 /// next process late too.
 const SHARED_TURN: Duration = Duration::from_millis(200);
-/// Connections that poll for SQLite's lock every 100 ms find one of a few gaps of this length.
+/// Connections that poll for SQLite's lock every 100 ms find one of a few gaps of half to twice this length.
 const GAP: Duration = Duration::from_millis(40);
 /// Appended to the database's path to name the gate file, which a process locks while it writes.
 const GATE_SUFFIX: &str = ".relaybus-gate";
@@ -130,7 +130,7 @@ struct Waiting {
     /// The channel to the waiting writer. The helper thread sends it the guard of the file lock that gives this process
     /// its turn to write.
     wanted: Option<oneshot::Sender<Arc<Locked>>>,
-    /// Whether the last foreground transaction took longer than [`GATE_TIMEOUT`].
+    /// Whether the last foreground transaction took longer than [`GAP`].
     is_slow: bool,
     /// The number of [`Place`]s.
     places: usize,
@@ -190,7 +190,7 @@ impl WritePermit {
 impl Drop for WritePermit {
     fn drop(&mut self) {
         if self.role == Role::Foreground {
-            lock(&self.place.0).is_slow = elapsed_since(self.since) > GATE_TIMEOUT;
+            lock(&self.place.0).is_slow = elapsed_since(self.since) > GAP;
         }
         self.breaks.released(match self.role {
             Role::Handler | Role::Background => elapsed_since(self.since),
@@ -290,7 +290,8 @@ impl FairLock {
             locked = self.lock_file(true).await;
         }
         if is_late && role == Role::Foreground && lock(&self.waiting).is_slow {
-            sleep(GAP).await;
+            // The clock's last digits vary the length, so that equal transactions cannot keep the gaps between the polls.
+            sleep(GAP * (elapsed_since(began).subsec_micros() % 4 + 1) / 2).await;
         }
         locked
     }
