@@ -21,7 +21,7 @@ use relaybus::__private::Escaped;
 use relaybus::clock::{Clock, SystemClock, Timestamp};
 use relaybus::transport::Inbox;
 use relaybus::{Error, Result};
-use tokio::sync::watch;
+use tokio::sync::Notify;
 use tokio_util::sync::CancellationToken;
 
 use super::copy_headers;
@@ -50,8 +50,8 @@ pub(super) struct Settler {
     /// The hash of the message that the consumer is retrying, and when storing it first failed. This survives
     /// reconnects, so that the broker's `consumer_timeout` cannot restart the `redelivery_max_age` period.
     pub(super) waiting: Mutex<Option<(u64, Timestamp)>>,
-    /// Whether the consumer is waiting to retry a message that it could neither store nor copy.
-    pub(super) is_holding: watch::Sender<bool>,
+    /// Notified whenever the consumer waits to retry a message that it could neither store nor copy.
+    pub(super) holds: Notify,
 }
 
 impl Settler {
@@ -140,10 +140,8 @@ impl Settler {
     }
 
     async fn hold(&self, channel: &Channel, delay: Duration) -> Option<()> {
-        self.is_holding.send_replace(true);
-        let waited = self.wait(channel, delay).await;
-        self.is_holding.send_replace(false);
-        waited
+        self.holds.notify_waiters();
+        self.wait(channel, delay).await
     }
 
     /// Sleeps for `delay`. Returns `None` if the transport stops or the channel closes first.

@@ -7,7 +7,7 @@ use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use relaybus::transport::{ApplyWireTypes, Inbox, SendRequest, Transport, WireType};
 use relaybus::{BoxError, Error, Result};
-use tokio::sync::{OnceCell, OwnedRwLockReadGuard, RwLock, watch};
+use tokio::sync::{Notify, OnceCell, OwnedRwLockReadGuard, RwLock};
 use tokio_util::sync::CancellationToken;
 
 use super::connection::Url;
@@ -66,10 +66,10 @@ impl RabbitMqTransport {
     /// permission never closes the connection.
     ///
     /// - A consumer keeps its connection, and keeps receiving, until the function returns another token. Meanwhile,
-    ///   it cannot restore a deleted binding, and it leaves the queue if it can neither store nor copy a message.
+    ///   it cannot restore a deleted binding, and it leaves the queue if it can neither store nor copy a new message.
     /// - With a fixed URL or `reconnect(false)`, the connection stays, and sends keep failing.
-    /// - With a new token, a consumer first settles its current batch. While it holds a message during a database outage, it therefore
-    ///   cannot restore a deleted queue or binding.
+    /// - A consumer first settles the batch that it had at the expiry. While it holds a message during a database
+    ///   outage, it therefore cannot restore a deleted queue or binding.
     /// - The transport recognizes an expiry by the broker's error text, which RabbitMQ truncates. Keep the names of the
     ///   user, the virtual host, and each queue or exchange below 130 bytes together.
     pub fn builder_with<F>(url: impl Fn() -> F + Send + Sync + 'static) -> RabbitMqOptions
@@ -242,7 +242,7 @@ impl Inner {
             publishing: self.publishing.clone(),
             stopping: self.stopping.clone(),
             waiting: Mutex::default(),
-            is_holding: watch::Sender::new(false),
+            holds: Notify::new(),
         };
         let duty = Arc::new(Consuming::new(settler, patterns));
         let keeping =

@@ -50,6 +50,7 @@ async fn the_transport_continues_with_a_new_token() {
         bindings_are_restored(&issuer, false).boxed_local(),
         bindings_are_restored(&issuer, true).boxed_local(),
         a_held_message_is_not_requeued(&issuer).boxed_local(),
+        a_held_message_does_not_wait_for_the_issuer(&issuer).boxed_local(),
         a_forbidden_key_keeps_the_connection(&issuer).boxed_local(),
         an_irreplaceable_connection_is_kept(&issuer, false).boxed_local(),
         an_irreplaceable_connection_is_kept(&issuer, true).boxed_local(),
@@ -133,6 +134,23 @@ async fn a_held_message_is_not_requeued(issuer: &Issuer) {
     heard.fail_always(false);
     heard.until(1).await;
     until("replaced", async || rig.proxy.accepted() > connections).await;
+}
+
+/// A consumer that left would requeue the message, and could not store it until the issuer answers.
+async fn a_held_message_does_not_wait_for_the_issuer(issuer: &Issuer) {
+    let (rig, heard) = issuer.rig();
+    let rig = rig.ordered();
+    backlog(rig.options(), 1).await;
+    heard.fail_always(true);
+    let redeclaring = |options: RabbitMqOptions, _: &str| options.redeclare_interval(SOON * 4);
+    let hangs = |_: &[String; 2]| None;
+    let _transport = issuer.expired_with(&rig, &heard, redeclaring, hangs).await;
+    until("the connection is refused repeatedly", async || {
+        refusals(&rig).len() > 30
+    })
+    .await;
+    heard.fail_always(false);
+    heard.until(1).await;
 }
 
 async fn a_forbidden_key_keeps_the_connection(issuer: &Issuer) {
