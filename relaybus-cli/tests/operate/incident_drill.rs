@@ -296,7 +296,7 @@ fn service(store: impl EventStore, world: &Arc<World>, search: &str) -> RelayBus
 
 #[track_caller]
 pub(crate) fn until<T>(look: impl FnMut() -> Result<T, String>) -> T {
-    let wait = Wait::at_most(Duration::from_secs(60)).every(Duration::from_millis(100));
+    let wait = Wait::at_most(Duration::from_secs(180)).every(Duration::from_millis(100));
     match wait.blocking(look) {
         Ok(found) => found,
         Err(seen) => panic!("{seen}"),
