@@ -24,8 +24,9 @@
 //! other. Handlers always stay in line, and let the other writers of their process go first. After
 //! [`IN_PROCESS_TIMEOUT`], every writer relies on SQLite's own lock.
 //!
-//! An application whose own transactions are slow leaves a [`GAP`] after such a wait. Otherwise two such processes would
-//! pass the write lock directly to each other, and starve the connections that poll for it.
+//! After a transaction, or a wait, of over [`GATE_TIMEOUT`], an application that competes with another process leaves a
+//! *gap* before it writes again. The gap averages a tenth of its previous transaction. Otherwise such processes would pass
+//! the write lock directly to each other, and starve the connections that poll for it.
 //!
 //! A helper thread does the blocking wait for the file locks, so the process keeps its place in the queue when a writer
 //! times out. The process *keeps* a gate that arrives so late, and its writers share that turn. Otherwise each of them
@@ -69,8 +70,8 @@ const STALLED_GATE_TIMEOUT: Duration = Duration::from_millis(20);
 /// How long a gate that arrived late admits further writers. It is below [`GATE_TIMEOUT`], so that it does not make the
 /// next process late too.
 const SHARED_TURN: Duration = Duration::from_millis(200);
-/// Connections that poll for SQLite's lock every 100 ms find one of a few gaps of half to twice this length.
-const GAP: Duration = Duration::from_millis(40);
+/// SQLite polls for its lock every 100 ms, so a longer gap has no use.
+const MAX_GAP: Duration = Duration::from_millis(110);
 /// Appended to the database's path to name the gate file, which a process locks while it writes.
 const GATE_SUFFIX: &str = ".relaybus-gate";
 /// Appended to the database's path to name the queue file. A process locks it while it waits for its turn to write, so
@@ -130,8 +131,8 @@ struct Waiting {
     /// The channel to the waiting writer. The helper thread sends it the guard of the file lock that gives this process
     /// its turn to write.
     wanted: Option<oneshot::Sender<Arc<Locked>>>,
-    /// Whether the last foreground transaction took longer than [`GAP`].
-    is_slow: bool,
+    /// How long the last foreground transaction took.
+    held: Duration,
     /// The number of [`Place`]s.
     places: usize,
     /// A gate that arrived after its writer had timed out, and when it arrived.
@@ -190,7 +191,7 @@ impl WritePermit {
 impl Drop for WritePermit {
     fn drop(&mut self) {
         if self.role == Role::Foreground {
-            lock(&self.place.0).is_slow = elapsed_since(self.since) > GAP;
+            lock(&self.place.0).held = elapsed_since(self.since);
         }
         self.breaks.released(match self.role {
             Role::Handler | Role::Background => elapsed_since(self.since),
@@ -289,9 +290,11 @@ impl FairLock {
         while locked.is_none() && self.is_worth_waiting(began) && self.is_being_written().await {
             locked = self.lock_file(true).await;
         }
-        if is_late && role == Role::Foreground && lock(&self.waiting).is_slow {
-            // The clock's last digits vary the length, so that equal transactions cannot keep the gaps between the polls.
-            sleep(GAP * (elapsed_since(began).subsec_micros() % 4 + 1) / 2).await;
+        let held: Duration = lock(&self.waiting).held;
+        let was_long: bool = held > GATE_TIMEOUT && self.is_contended.load(Ordering::Relaxed);
+        if role == Role::Foreground && (is_late || was_long) {
+            // The clock's last digits vary the gap, so that equal transactions cannot keep it between two polls.
+            sleep(MAX_GAP.min(held * (elapsed_since(began).subsec_micros() % 4 + 1) / 25)).await;
         }
         locked
     }
@@ -378,11 +381,7 @@ impl Opened {
         let (thread, requests) = mpsc::channel::<Arc<Files>>();
         let started = std::thread::Builder::new()
             .name("relaybus-gate".to_owned())
-            .spawn(move || {
-                for files in requests {
-                    wait_for_lock(&files);
-                }
-            });
+            .spawn(move || requests.iter().for_each(|files| wait_for_lock(&files)));
         started.ok()?;
         Some(Self { files, thread })
     }
