@@ -150,7 +150,12 @@ pub(super) fn routing_key(delivery: &Delivery) -> &str {
 /// Whether a message has been redelivered often enough to be a possible poison message. Any restart causes one
 /// redelivery.
 pub(super) fn is_suspect(delivery: &Delivery) -> bool {
-    number::<u64>(delivery, DELIVERY_COUNT) >= Some(2)
+    returns(delivery) >= 2
+}
+
+/// How often the message has been returned to its queue.
+pub(super) fn returns(delivery: &Delivery) -> u64 {
+    number(delivery, DELIVERY_COUNT).unwrap_or(0)
 }
 
 /// Reads an integer header of any width.

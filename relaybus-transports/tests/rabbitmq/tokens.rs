@@ -10,6 +10,7 @@ use std::time::UNIX_EPOCH;
 
 use base64::prelude::{BASE64_URL_SAFE_NO_PAD as BASE64, Engine};
 use futures_util::FutureExt;
+use lapin::BasicProperties;
 use relaybus::BoxError;
 use relaybus::transport::Transport;
 use relaybus_servers::Folder;
@@ -245,7 +246,10 @@ async fn a_consumer_without_a_token_does_not_block_its_group(
     let heard_by_healthy = Listener::new(PATIENCE);
     subscribe(&healthy, heard_by_healthy.clone()).await.unwrap();
     if is_malformed {
-        rig.put_plain(THERE, b"malformed", Default::default()).await;
+        // The broker passes this header on, as if two other members had returned the message.
+        let returned = table([("x-delivery-count", 2_i64.into())]);
+        let properties = BasicProperties::default().with_headers(returned);
+        rig.put_plain(THERE, b"malformed", properties).await;
     } else {
         heard.fail_always(true);
     }
