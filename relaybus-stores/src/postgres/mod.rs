@@ -289,15 +289,10 @@ impl EventStore for PostgresStore {
     }
 
     fn fault_in(&self, error: &(dyn std::error::Error + 'static)) -> Option<StoreFault> {
-        let (link, code) = (&self.inner.link, error::sqlstate_of_cause(error));
+        let (link, login) = (&self.inner.link, &self.inner.login);
+        let code: Option<String> = error::sqlstate_of_cause(error);
         let close: fn(&PgPool) = |pool| close_idle!(pool);
-        let stale = link.stale.fault_of(
-            code.as_deref(),
-            error,
-            &self.inner.login,
-            self.pool(),
-            close,
-        );
+        let stale = (link.stale).fault_of(code.as_deref(), error, login, self.pool(), close);
         stale.or_else(|| link.read_only.fault_of(&code?))
     }
 

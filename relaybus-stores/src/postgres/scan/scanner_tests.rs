@@ -1,5 +1,7 @@
 //! Unit tests of the rules in [`Scanner`].
 
+use std::ops::Range;
+
 use relaybus::store::LANES;
 
 use super::*;
@@ -60,7 +62,11 @@ impl Turns {
     }
 
     fn plan(&mut self, now: i64) -> ScanPlan {
-        let free = (0..self.0.handlers.len()).map(|handler| Capacity {
+        self.plan_for(0..self.0.handlers.len(), now)
+    }
+
+    fn plan_for(&mut self, handlers: Range<usize>, now: i64) -> ScanPlan {
+        let free = handlers.map(|handler| Capacity {
             handler,
             slots: LIMIT,
             lanes: LANES,
@@ -81,14 +87,18 @@ impl Turns {
         found: impl Fn(&HandlerScan) -> HandlerResult,
     ) -> (ScanPlan, bool) {
         let plan = self.plan(now);
+        let more = self.record(&plan, found);
+        (plan, more)
+    }
+
+    fn record(&mut self, plan: &ScanPlan, found: impl Fn(&HandlerScan) -> HandlerResult) -> bool {
         let found: Vec<HandlerResult> = plan.handlers.iter().map(found).collect();
         let result = ScanResult {
             unkeyed: found.iter().map(|found| found.unkeyed).sum(),
             found,
             ..ScanResult::default()
         };
-        let more = self.0.record(&plan, &result);
-        (plan, more)
+        self.0.record(plan, &result)
     }
 
     /// Runs empty cycles until nothing more is due. Returns each cycle's kind, and how many handlers it scanned.
@@ -216,6 +226,41 @@ fn a_normal_cycle_follows_a_sweep_that_finishes_its_handlers_in_different_cycles
     turns.take(1, fills(0));
     let expected = [(Pass::Normal, 2), (Pass::Sweep, 1), (Pass::Normal, 2)];
     assert_eq!(turns.until_idle(1), expected);
+}
+
+#[test]
+fn a_normal_cycle_follows_a_sweep_that_resumes_a_partly_swept_handler() {
+    for pauses in [true, false] {
+        let mut turns = Turns::begun(2);
+        // A key takes the last slot of handler 0, so the sweep finishes only its keyed deliveries.
+        let plan = turns.plan_for(0..1, 1_001);
+        let result = ScanResult {
+            found: vec![HandlerResult::default()],
+            unkeyed: 1,
+            ..ScanResult::default()
+        };
+        assert!(turns.0.record(&plan, &result));
+        if pauses {
+            let plan = turns.plan_for(1..2, 1_002);
+            assert!(!turns.record(&plan, |_| HandlerResult::default()));
+        }
+        let plan = turns.plan_for(0..1, 1_003);
+        assert_eq!((plan.pass, plan.handlers[0].keyed), (Pass::Sweep, None));
+        assert!(turns.record(&plan, |_| HandlerResult::default()));
+        let plan = turns.plan_for(0..1, 1_004);
+        assert!(plan.handlers[0].scans_keyed());
+        assert!(!turns.record(&plan, |_| HandlerResult::default()));
+    }
+}
+
+#[test]
+fn a_handler_whose_sweep_begins_late_needs_no_further_cycle() {
+    let mut turns = Turns::begun(2);
+    for handler in 0..2 {
+        let plan = turns.plan_for(handler..handler + 1, 1_001);
+        assert_eq!(plan.pass, Pass::Sweep);
+        assert!(!turns.record(&plan, |_| HandlerResult::default()));
+    }
 }
 
 #[test]
