@@ -66,10 +66,13 @@ impl RabbitMqTransport {
     /// permission never closes the connection.
     ///
     /// - A consumer keeps its connection, and keeps receiving, until the function returns another token. Meanwhile,
-    ///   it cannot restore a deleted binding, and it leaves the queue if it can neither store nor copy a new message.
+    ///   it cannot restore a deleted binding, or copy a message to a retry queue or the dead-letter queue.
+    /// - If it cannot store a message in that time, it holds the message and those that it has prefetched. A member of
+    ///   an ordered group leaves the queue instead, unless the message has used half of its `delivery_limit`.
     /// - With a fixed URL or `reconnect(false)`, the connection stays, and sends keep failing.
-    /// - A consumer first settles the batch that it had at the expiry. While it holds a message during a database
-    ///   outage, it therefore cannot restore a deleted queue or binding.
+    /// - A consumer always settles the batch that it had when it noticed the expiry, which can take one
+    ///   `redeclare_interval`. While it holds a message during a database outage, it therefore cannot restore a deleted
+    ///   queue or binding.
     /// - The transport recognizes an expiry by the broker's error text, which RabbitMQ truncates. Keep the names of the
     ///   user, the virtual host, and each queue or exchange below 130 bytes together.
     pub fn builder_with<F>(url: impl Fn() -> F + Send + Sync + 'static) -> RabbitMqOptions

@@ -52,6 +52,7 @@ async fn the_transport_continues_with_a_new_token() {
         bindings_are_restored(&issuer, true).boxed_local(),
         a_held_message_is_not_requeued(&issuer).boxed_local(),
         a_held_message_does_not_wait_for_the_issuer(&issuer).boxed_local(),
+        an_unordered_consumer_does_not_requeue_a_new_message(&issuer).boxed_local(),
         a_forbidden_key_keeps_the_connection(&issuer).boxed_local(),
         an_irreplaceable_connection_is_kept(&issuer, false).boxed_local(),
         an_irreplaceable_connection_is_kept(&issuer, true).boxed_local(),
@@ -154,6 +155,23 @@ async fn a_held_message_does_not_wait_for_the_issuer(issuer: &Issuer) {
     heard.until(1).await;
 }
 
+/// If the members left one after another, their prefetched messages would use up the delivery limit.
+async fn an_unordered_consumer_does_not_requeue_a_new_message(issuer: &Issuer) {
+    let (rig, heard) = issuer.rig();
+    let redeclaring = |options: RabbitMqOptions, _: &str| options.redeclare_interval(SOON * 4);
+    let _transport = issuer.expired_with(&rig, &heard, redeclaring, down).await;
+    until("the token is refused", async || refusals(&rig).len() > 1).await;
+    heard.fail_always(true);
+    send_as_guest(&rig).await;
+    let before = refusals(&rig).len();
+    until("the consumer is still connected", async || {
+        refusals(&rig).len() > before + 15
+    })
+    .await;
+    heard.fail_always(false);
+    heard.until(1).await;
+}
+
 async fn a_forbidden_key_keeps_the_connection(issuer: &Issuer) {
     let (rig, _) = issuer.rig();
     let url = issuer.url(&rig, now() + NEVER.as_secs());
@@ -238,11 +256,13 @@ async fn a_consumer_without_a_token_does_not_block_its_group(
     let (rig, heard) = issuer.rig();
     let rig = rig.ordered();
     let adjust = |options: RabbitMqOptions, _: &str| {
+        let options = options.delivery_limit(5);
         options.redeclare_interval(SOON * 4).startup_timeout(NEVER)
     };
     let transport = issuer.expired_with(&rig, &heard, adjust, renew).await;
     until("the token is refused", async || !refusals(&rig).is_empty()).await;
-    let healthy = rig.options_at(&rig.direct).build().unwrap();
+    let healthy = rig.options_at(&rig.direct).delivery_limit(5);
+    let healthy = healthy.build().unwrap();
     let heard_by_healthy = Listener::new(PATIENCE);
     subscribe(&healthy, heard_by_healthy.clone()).await.unwrap();
     if is_malformed {
