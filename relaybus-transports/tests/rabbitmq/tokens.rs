@@ -5,7 +5,7 @@ use std::io::Write;
 use std::panic::AssertUnwindSafe;
 use std::process::{Command, Stdio};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering::SeqCst};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::SeqCst};
 use std::time::UNIX_EPOCH;
 
 use base64::prelude::{BASE64_URL_SAFE_NO_PAD as BASE64, Engine};
@@ -52,7 +52,7 @@ async fn the_transport_continues_with_a_new_token() {
         bindings_are_restored(&issuer, true).boxed_local(),
         a_held_message_is_not_requeued(&issuer).boxed_local(),
         a_held_message_does_not_wait_for_the_issuer(&issuer).boxed_local(),
-        an_unordered_consumer_does_not_requeue_a_new_message(&issuer).boxed_local(),
+        an_unordered_consumer_requeues_nothing(&issuer).boxed_local(),
         a_forbidden_key_keeps_the_connection(&issuer).boxed_local(),
         an_irreplaceable_connection_is_kept(&issuer, false).boxed_local(),
         an_irreplaceable_connection_is_kept(&issuer, true).boxed_local(),
@@ -156,20 +156,31 @@ async fn a_held_message_does_not_wait_for_the_issuer(issuer: &Issuer) {
 }
 
 /// If the members left one after another, their prefetched messages would use up the delivery limit.
-async fn an_unordered_consumer_does_not_requeue_a_new_message(issuer: &Issuer) {
+async fn an_unordered_consumer_requeues_nothing(issuer: &Issuer) {
     let (rig, heard) = issuer.rig();
-    let redeclaring = |options: RabbitMqOptions, _: &str| options.redeclare_interval(SOON * 4);
-    let _transport = issuer.expired_with(&rig, &heard, redeclaring, down).await;
+    let is_issuer_up = Arc::new(AtomicBool::new(false));
+    let is_up = is_issuer_up.clone();
+    // The broker refuses the new token, so a consumer that has left never returns.
+    let renew = move |urls @ [_, new]: &[String; 2]| match is_up.load(SeqCst) {
+        true => Some(Ok(new.replace("service:", "service:x"))),
+        false => down(urls),
+    };
+    let adjust =
+        |options: RabbitMqOptions, _: &str| options.redeclare_interval(SOON * 4).batch_size(1);
+    let _transport = issuer.expired_with(&rig, &heard, adjust, renew).await;
     until("the token is refused", async || refusals(&rig).len() > 1).await;
     heard.fail_always(true);
-    send_as_guest(&rig).await;
-    let before = refusals(&rig).len();
-    until("the consumer is still connected", async || {
-        refusals(&rig).len() > before + 15
-    })
-    .await;
+    deliver(&connected(rig.options_at(&rig.direct)).await, &events(3)).await;
+    for is_up in [false, true] {
+        is_issuer_up.store(is_up, SeqCst);
+        let before = refusals(&rig).len();
+        until("the consumer is still connected", async || {
+            refusals(&rig).len() > before + 15
+        })
+        .await;
+    }
     heard.fail_always(false);
-    heard.until(1).await;
+    heard.until(3).await;
 }
 
 async fn a_forbidden_key_keeps_the_connection(issuer: &Issuer) {
