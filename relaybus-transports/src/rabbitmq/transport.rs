@@ -68,10 +68,13 @@ impl RabbitMqTransport {
     /// - A consumer keeps its connection, and keeps receiving, until the function returns another token. Meanwhile,
     ///   it cannot restore a deleted binding, or copy a message to a retry queue or the dead-letter queue. An invalid
     ///   message can then be dead-lettered without its reason, which only the log has.
-    /// - If it cannot store a message in that time, it holds the message and those that it has prefetched. A member of
-    ///   an ordered group leaves the queue instead, unless the message has used half of its `delivery_limit`. With
-    ///   `ordered_batches`, up to 500 messages that were returned twice are later stored one at a time.
-    /// - With a new token, an unordered consumer settles its prefetched messages before it reconnects.
+    /// - If it can neither store nor dead-letter a message in that time, it holds the message and those that it has
+    ///   prefetched. `redelivery_max_age` still applies. A member of an ordered group leaves the queue instead, unless
+    ///   the message has used half of its `delivery_limit`, so choose a limit of at least 2. With `ordered_batches`, up
+    ///   to 500 messages that were returned twice are later stored one at a time.
+    /// - Reconnecting returns the prefetched messages, which counts toward their `delivery_limit`. If the function has
+    ///   failed since the expiry, an unordered consumer settles them first, unless it has an `existing_exchange` or an
+    ///   `existing_queue`.
     /// - With a fixed URL or `reconnect(false)`, the connection stays, and sends keep failing.
     /// - A consumer always settles the batch that it had when it noticed the expiry, which can take one
     ///   `redeclare_interval`. While it holds a message during a database outage, it therefore cannot restore a deleted

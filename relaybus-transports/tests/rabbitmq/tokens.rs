@@ -1,6 +1,5 @@
 //! OAuth 2 tokens that expire while their connections are open. The scenarios share a broker, because it starts slowly.
 
-use std::future::{pending, ready};
 use std::io::Write;
 use std::panic::AssertUnwindSafe;
 use std::process::{Command, Stdio};
@@ -38,7 +37,15 @@ enum Outage {
     OldToken,
 }
 
-/// The application function's answer, or `None` if the function never returns.
+/// Why a consumer with a new token must not wait until it has stored its prefetched messages.
+#[derive(Clone, Copy, PartialEq)]
+enum Haste {
+    IssuerNeverFailed,
+    ExistingExchange,
+    ExistingQueue,
+}
+
+/// The application function's answer, or `None` while the function does not return.
 type Answer = Option<Result<String, BoxError>>;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -53,6 +60,9 @@ async fn the_transport_continues_with_a_new_token() {
         a_held_message_is_not_requeued(&issuer).boxed_local(),
         a_held_message_does_not_wait_for_the_issuer(&issuer).boxed_local(),
         an_unordered_consumer_requeues_nothing(&issuer).boxed_local(),
+        a_backlog_does_not_delay_the_new_token(&issuer, Haste::IssuerNeverFailed).boxed_local(),
+        a_backlog_does_not_delay_the_new_token(&issuer, Haste::ExistingExchange).boxed_local(),
+        a_backlog_does_not_delay_the_new_token(&issuer, Haste::ExistingQueue).boxed_local(),
         a_forbidden_key_keeps_the_connection(&issuer).boxed_local(),
         an_irreplaceable_connection_is_kept(&issuer, false).boxed_local(),
         an_irreplaceable_connection_is_kept(&issuer, true).boxed_local(),
@@ -181,6 +191,43 @@ async fn an_unordered_consumer_requeues_nothing(issuer: &Issuer) {
     }
     heard.fail_always(false);
     heard.until(3).await;
+}
+
+/// The old connection cannot restore a deleted binding, so messages would be lost meanwhile.
+async fn a_backlog_does_not_delay_the_new_token(issuer: &Issuer, haste: Haste) {
+    let (rig, heard) = issuer.rig();
+    backlog(rig.options(), 0).await;
+    let is_issuer_up = Arc::new(AtomicBool::new(false));
+    let is_up = is_issuer_up.clone();
+    // The broker refuses the new token, so the returned messages stay in the queue.
+    let renew = move |urls @ [_, new]: &[String; 2]| match is_up.load(SeqCst) {
+        true => Some(Ok(new.replace("service:", "service:x"))),
+        false if haste == Haste::IssuerNeverFailed => None,
+        false => down(urls),
+    };
+    let adjust = |options: RabbitMqOptions, _: &str| {
+        let options = options.redeclare_interval(SOON * 4).batch_size(1);
+        let options = options.store_attempts(u32::MAX).startup_timeout(NEVER);
+        match haste {
+            Haste::IssuerNeverFailed => options,
+            Haste::ExistingExchange => options.existing_exchange(&rig.exchange),
+            Haste::ExistingQueue => options.existing_queue(rig.queue("")),
+        }
+    };
+    let _transport = issuer.expired_with(&rig, &heard, adjust, renew).await;
+    until("the token is refused", async || refusals(&rig).len() > 1).await;
+    heard.fail_always(true);
+    deliver(&connected(rig.options_at(&rig.direct)).await, &events(3)).await;
+    heard.until_failed().await;
+    is_issuer_up.store(true, SeqCst);
+    let before = refusals(&rig).len();
+    until("the consumer has had time to get its token", async || {
+        refusals(&rig).len() > before + 15
+    })
+    .await;
+    heard.fail_always(false);
+    rig.take(&rig.queue(""), 2).await;
+    assert_eq!(heard.stored().len(), 1);
 }
 
 async fn a_forbidden_key_keeps_the_connection(issuer: &Issuer) {
@@ -336,11 +383,18 @@ impl Issuer {
             let urls = [expiry, expiry + NEVER.as_secs()].map(|expiry| self.url(rig, expiry));
             let (first, renew) = (urls[0].clone(), renew.clone());
             let url = move || {
-                let answer: Answer = match now() < expiry {
-                    true => Some(Ok(urls[0].clone())),
-                    false => renew(&urls),
-                };
-                answer.map_or_else(|| pending().boxed(), |answer| ready(answer).boxed())
+                let (urls, renew) = (urls.clone(), renew.clone());
+                async move {
+                    if now() < expiry {
+                        return Ok(urls[0].clone());
+                    }
+                    loop {
+                        match renew(&urls) {
+                            Some(answer) => return answer,
+                            None => tokio::time::sleep(SOON).await,
+                        }
+                    }
+                }
             };
             let options = rig.configure(RabbitMqTransport::builder_with(url));
             let transport = adjust(options.redeclare_interval(NEVER), &first)
