@@ -391,12 +391,6 @@ impl RabbitMqOptions {
         self.ordered || self.ordered_batches
     }
 
-    /// Whether a consumer may cancel its subscription, and settle its prefetched messages before it reconnects. That would
-    /// delay the binding to an `existing_exchange`, and an `existing_queue` may have a single active consumer.
-    pub(super) fn may_drain(&self) -> bool {
-        !(self.keeps_order() || self.is_existing_exchange || self.is_existing_queue)
-    }
-
     /// Whether the transport can replace a connection whose token has expired.
     pub(super) fn renews_tokens(&self) -> bool {
         self.reconnect && matches!(self.endpoint.url, Url::Asked(_))

@@ -72,9 +72,9 @@ impl RabbitMqTransport {
     ///   prefetched. `redelivery_max_age` still applies. A member of an ordered group leaves the queue instead, unless
     ///   the message has used half of its `delivery_limit`, so choose a limit of at least 2. With `ordered_batches`, up
     ///   to 500 messages that were returned twice are later stored one at a time.
-    /// - Reconnecting returns the prefetched messages, which counts toward their `delivery_limit`. If the function has
-    ///   failed since the expiry, an unordered consumer settles them first, unless it has an `existing_exchange` or an
-    ///   `existing_queue`.
+    /// - Reconnecting returns the prefetched messages, which counts toward their `delivery_limit`. An unordered consumer
+    ///   first settles those that have used half of it, or any of it on an `existing_queue`. That delays its new
+    ///   connection, and with it the restoring of a binding.
     /// - With a fixed URL or `reconnect(false)`, the connection stays, and sends keep failing.
     /// - A consumer always settles the batch that it had when it noticed the expiry, which can take one
     ///   `redeclare_interval`. While it holds a message during a database outage, it therefore cannot restore a deleted

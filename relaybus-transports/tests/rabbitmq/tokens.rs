@@ -1,5 +1,6 @@
 //! OAuth 2 tokens that expire while their connections are open. The scenarios share a broker, because it starts slowly.
 
+use std::future::{pending, ready};
 use std::io::Write;
 use std::panic::AssertUnwindSafe;
 use std::process::{Command, Stdio};
@@ -10,6 +11,7 @@ use std::time::UNIX_EPOCH;
 use base64::prelude::{BASE64_URL_SAFE_NO_PAD as BASE64, Engine};
 use futures_util::FutureExt;
 use lapin::BasicProperties;
+use lapin::options::BasicGetOptions;
 use relaybus::BoxError;
 use relaybus::transport::Transport;
 use relaybus_servers::Folder;
@@ -37,15 +39,15 @@ enum Outage {
     OldToken,
 }
 
-/// Why a consumer with a new token must not wait until it has stored its prefetched messages.
+/// Which part of the topology the application has declared itself.
 #[derive(Clone, Copy, PartialEq)]
-enum Haste {
-    IssuerNeverFailed,
-    ExistingExchange,
-    ExistingQueue,
+enum Existing {
+    Nothing,
+    Exchange,
+    Queue,
 }
 
-/// The application function's answer, or `None` while the function does not return.
+/// The application function's answer, or `None` if the function never returns.
 type Answer = Option<Result<String, BoxError>>;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -59,10 +61,11 @@ async fn the_transport_continues_with_a_new_token() {
         bindings_are_restored(&issuer, true).boxed_local(),
         a_held_message_is_not_requeued(&issuer).boxed_local(),
         a_held_message_does_not_wait_for_the_issuer(&issuer).boxed_local(),
-        an_unordered_consumer_requeues_nothing(&issuer).boxed_local(),
-        a_backlog_does_not_delay_the_new_token(&issuer, Haste::IssuerNeverFailed).boxed_local(),
-        a_backlog_does_not_delay_the_new_token(&issuer, Haste::ExistingExchange).boxed_local(),
-        a_backlog_does_not_delay_the_new_token(&issuer, Haste::ExistingQueue).boxed_local(),
+        prefetched_messages_are_returned_once(&issuer, Existing::Nothing, false).boxed_local(),
+        prefetched_messages_are_returned_once(&issuer, Existing::Nothing, true).boxed_local(),
+        prefetched_messages_are_returned_once(&issuer, Existing::Exchange, false).boxed_local(),
+        prefetched_messages_are_returned_once(&issuer, Existing::Exchange, true).boxed_local(),
+        prefetched_messages_are_returned_once(&issuer, Existing::Queue, true).boxed_local(),
         a_forbidden_key_keeps_the_connection(&issuer).boxed_local(),
         an_irreplaceable_connection_is_kept(&issuer, false).boxed_local(),
         an_irreplaceable_connection_is_kept(&issuer, true).boxed_local(),
@@ -165,9 +168,25 @@ async fn a_held_message_does_not_wait_for_the_issuer(issuer: &Issuer) {
     heard.until(1).await;
 }
 
-/// If the members left one after another, their prefetched messages would use up the delivery limit.
-async fn an_unordered_consumer_requeues_nothing(issuer: &Issuer) {
+/// Members that get their tokens one after another must not use up the delivery limit. But settling a whole backlog
+/// first would lose messages, because the old connection cannot restore a deleted binding.
+async fn prefetched_messages_are_returned_once(
+    issuer: &Issuer,
+    existing: Existing,
+    were_returned: bool,
+) {
     let (rig, heard) = issuer.rig();
+    backlog(
+        rig.options().delivery_limit(2),
+        if were_returned { 3 } else { 0 },
+    )
+    .await;
+    let other_member = rig.plain().await;
+    let get = || other_member.basic_get(rig.queue("").into(), BasicGetOptions::default());
+    let mut taken = Vec::new();
+    while let Some(message) = get().await.unwrap() {
+        taken.push(message);
+    }
     let is_issuer_up = Arc::new(AtomicBool::new(false));
     let is_up = is_issuer_up.clone();
     // The broker refuses the new token, so a consumer that has left never returns.
@@ -175,12 +194,23 @@ async fn an_unordered_consumer_requeues_nothing(issuer: &Issuer) {
         true => Some(Ok(new.replace("service:", "service:x"))),
         false => down(urls),
     };
-    let adjust =
-        |options: RabbitMqOptions, _: &str| options.redeclare_interval(SOON * 4).batch_size(1);
+    let adjust = |options: RabbitMqOptions, _: &str| {
+        let options = options.redeclare_interval(SOON * 4).batch_size(1);
+        match existing {
+            Existing::Nothing => options.delivery_limit(2),
+            Existing::Exchange => options.delivery_limit(2).existing_exchange(&rig.exchange),
+            Existing::Queue => options.existing_queue(rig.queue("")),
+        }
+    };
     let _transport = issuer.expired_with(&rig, &heard, adjust, renew).await;
     until("the token is refused", async || refusals(&rig).len() > 1).await;
     heard.fail_always(true);
-    deliver(&connected(rig.options_at(&rig.direct)).await, &events(3)).await;
+    if were_returned {
+        other_member.close(200, "leaving".into()).await.unwrap();
+    } else {
+        deliver(&connected(rig.options_at(&rig.direct)).await, &events(3)).await;
+    }
+    heard.until_failed().await;
     for is_up in [false, true] {
         is_issuer_up.store(is_up, SeqCst);
         let before = refusals(&rig).len();
@@ -190,44 +220,12 @@ async fn an_unordered_consumer_requeues_nothing(issuer: &Issuer) {
         .await;
     }
     heard.fail_always(false);
-    heard.until(3).await;
-}
-
-/// The old connection cannot restore a deleted binding, so messages would be lost meanwhile.
-async fn a_backlog_does_not_delay_the_new_token(issuer: &Issuer, haste: Haste) {
-    let (rig, heard) = issuer.rig();
-    backlog(rig.options(), 0).await;
-    let is_issuer_up = Arc::new(AtomicBool::new(false));
-    let is_up = is_issuer_up.clone();
-    // The broker refuses the new token, so the returned messages stay in the queue.
-    let renew = move |urls @ [_, new]: &[String; 2]| match is_up.load(SeqCst) {
-        true => Some(Ok(new.replace("service:", "service:x"))),
-        false if haste == Haste::IssuerNeverFailed => None,
-        false => down(urls),
-    };
-    let adjust = |options: RabbitMqOptions, _: &str| {
-        let options = options.redeclare_interval(SOON * 4).batch_size(1);
-        let options = options.store_attempts(u32::MAX).startup_timeout(NEVER);
-        match haste {
-            Haste::IssuerNeverFailed => options,
-            Haste::ExistingExchange => options.existing_exchange(&rig.exchange),
-            Haste::ExistingQueue => options.existing_queue(rig.queue("")),
-        }
-    };
-    let _transport = issuer.expired_with(&rig, &heard, adjust, renew).await;
-    until("the token is refused", async || refusals(&rig).len() > 1).await;
-    heard.fail_always(true);
-    deliver(&connected(rig.options_at(&rig.direct)).await, &events(3)).await;
-    heard.until_failed().await;
-    is_issuer_up.store(true, SeqCst);
-    let before = refusals(&rig).len();
-    until("the consumer has had time to get its token", async || {
-        refusals(&rig).len() > before + 15
-    })
-    .await;
-    heard.fail_always(false);
-    rig.take(&rig.queue(""), 2).await;
-    assert_eq!(heard.stored().len(), 1);
+    if were_returned {
+        heard.until(3).await;
+    } else {
+        rig.take(&rig.queue(""), 2).await;
+        assert_eq!(heard.stored().len(), 1);
+    }
 }
 
 async fn a_forbidden_key_keeps_the_connection(issuer: &Issuer) {
@@ -383,18 +381,11 @@ impl Issuer {
             let urls = [expiry, expiry + NEVER.as_secs()].map(|expiry| self.url(rig, expiry));
             let (first, renew) = (urls[0].clone(), renew.clone());
             let url = move || {
-                let (urls, renew) = (urls.clone(), renew.clone());
-                async move {
-                    if now() < expiry {
-                        return Ok(urls[0].clone());
-                    }
-                    loop {
-                        match renew(&urls) {
-                            Some(answer) => return answer,
-                            None => tokio::time::sleep(SOON).await,
-                        }
-                    }
-                }
+                let answer: Answer = match now() < expiry {
+                    true => Some(Ok(urls[0].clone())),
+                    false => renew(&urls),
+                };
+                answer.map_or_else(|| pending().boxed(), |answer| ready(answer).boxed())
             };
             let options = rig.configure(RabbitMqTransport::builder_with(url));
             let transport = adjust(options.redeclare_interval(NEVER), &first)
