@@ -73,7 +73,8 @@ fn commands_that_only_read_work_while_another_transaction_holds_the_write_lock()
         "actions",
         "dead requeue billing.invoice --dry-run",
         "purge --dead 0s --dry-run",
-        "hand-over search.reindex search.index --dry-run",
+        // The lock stops the worker's renewals, and only its lease makes `search.index` a known handler.
+        "hand-over search.reindex search.index --dry-run --allow-unknown-handler",
     ];
     for command in commands {
         // Accept exit code 1, which means that the command ran and found a problem in the store.
