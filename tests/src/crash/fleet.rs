@@ -73,7 +73,7 @@ pub(super) struct Counts {
 }
 
 /// The timeout for a graceful shutdown.
-const PATIENCE: Duration = Duration::from_secs(20);
+const PATIENCE: Duration = Duration::from_secs(60);
 
 impl Fleet {
     pub(super) fn new(

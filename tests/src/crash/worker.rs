@@ -100,7 +100,8 @@ pub(super) async fn work<B: Base>(me: &Process) -> Result<(), BoxError> {
         .run_length(chance.usize(1..20))
         .completion_window(window)
         .completion_batch(chance.usize(1..200))
-        .shutdown_timeout("8s")
+        // A stop needs SQLite's write lock, which several frozen processes can hold one after another.
+        .shutdown_timeout("40s")
         .lease(B::LEASE)
         .poll_interval(B::POLL);
     let bus = started(async || {
