@@ -73,9 +73,9 @@ impl RabbitMqTransport {
     ///   the message has used half of its `delivery_limit`. With an `existing_queue`, set that option to the queue's
     ///   own limit. With `ordered_batches`, up to 500 messages that were returned twice are later stored one at a time.
     /// - Reconnecting returns the prefetched messages, which counts toward their `delivery_limit`. An unordered consumer
-    ///   first settles those that have used half of it, or any of it on an `existing_queue`. That delays its new
-    ///   connection, and with it the restoring of a binding. It cannot see messages that are still on their way, so a
-    ///   limit of 1 or 2 can dead-letter healthy messages when tokens are renewed. Prefer the default limit.
+    ///   keeps settling until none of them has used half of it, or any of it on an `existing_queue`. A deleted binding
+    ///   stays missing meanwhile, so new messages can be lost. The consumer cannot see messages that are still on their
+    ///   way, so a limit of 1 or 2 can also dead-letter healthy messages. Prefer the default limit.
     /// - With a fixed URL or `reconnect(false)`, the connection stays, and sends keep failing.
     /// - A consumer always settles the batch that it had when it noticed the expiry, which can take one
     ///   `redeclare_interval`. While it holds a message during a database outage, it therefore cannot restore a deleted

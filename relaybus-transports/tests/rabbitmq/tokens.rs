@@ -40,7 +40,7 @@ enum Outage {
 }
 
 /// Which part of the topology the application has declared itself.
-#[derive(Clone, Copy, PartialEq)]
+#[derive(Clone, Copy)]
 enum Existing {
     Nothing,
     Exchange,
@@ -183,10 +183,7 @@ async fn prefetched_messages_are_returned_once(
     .await;
     let other_member = rig.plain().await;
     let get = || other_member.basic_get(rig.queue("").into(), BasicGetOptions::default());
-    let mut taken = Vec::new();
-    while let Some(message) = get().await.unwrap() {
-        taken.push(message);
-    }
+    while get().await.unwrap().is_some() {}
     let is_issuer_up = Arc::new(AtomicBool::new(false));
     let is_up = is_issuer_up.clone();
     // The broker refuses the new token, so a consumer that has left never returns.
