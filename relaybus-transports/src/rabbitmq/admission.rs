@@ -22,7 +22,7 @@ use lapin::{Channel, Consumer};
 use relaybus::__private::Escaped;
 
 use super::connection::{Link, close_channel};
-use super::error::{ACCESS_REFUSED, PRECONDITION_FAILED, reply_code};
+use super::error::{ACCESS_REFUSED, PRECONDITION_FAILED, is_token_expired, reply_code};
 use super::options::RabbitMqOptions;
 use super::topology::{ensure_queue, find_queue, name};
 use crate::shared::background::{lock, pause, within};
@@ -68,7 +68,7 @@ impl Admission {
 
     /// Returns whether this member may subscribe now.
     pub(super) async fn try_enter(&self, link: &Link, channel: &Channel) -> lapin::Result<bool> {
-        Ok(self.is_stalled(channel).await? || self.try_register(link).await)
+        Ok(self.is_stalled(channel).await? || self.try_register(link).await?)
     }
 
     /// Waits until this member may subscribe.
@@ -81,7 +81,7 @@ impl Admission {
                 return Ok(());
             }
             let members: u32 = find_queue(channel, &self.semaphore).await?.consumer_count();
-            if members < self.capacity && self.try_register(link).await {
+            if members < self.capacity && self.try_register(link).await? {
                 return Ok(());
             }
         }
@@ -101,9 +101,10 @@ impl Admission {
         Ok(checks == MAX_STALLED_CHECKS)
     }
 
-    async fn try_register(&self, link: &Link) -> bool {
+    async fn try_register(&self, link: &Link) -> lapin::Result<bool> {
         let is_admitted: bool = match within(self.timeout, self.register(link)).await {
             Some(Ok(is_admitted)) => is_admitted,
+            Some(Err(error)) if is_token_expired(&error) => return Err(error),
             Some(Err(error))
                 if matches!(
                     reply_code(&error),
@@ -128,7 +129,7 @@ impl Admission {
         if is_admitted {
             self.stalled_checks.store(0, Relaxed);
         }
-        is_admitted
+        Ok(is_admitted)
     }
 
     async fn register(&self, link: &Link) -> lapin::Result<bool> {

@@ -68,9 +68,10 @@ impl Endpoint {
     pub(super) async fn renewed(&self, link: &Link) -> Result<Self> {
         let list: String = self.urls().await?;
         let mut urls: Vec<&str> = urls_in(&list);
+        let expired: String = lock(&link.uri).authority.userinfo.password.clone();
         urls.retain(|url| {
             self.parse(url)
-                .is_ok_and(|uri| uri.authority.userinfo.password != link.token)
+                .is_ok_and(|uri| uri.authority.userinfo.password != expired)
         });
         if urls.is_empty() {
             return Err(unavailable(
@@ -163,8 +164,8 @@ async fn ask(find: &FindUrl) -> Result<String, BoxError> {
 pub(super) struct Link {
     connection: Connection,
     socket: Socket,
-    /// The password of the login, which may be an access token.
-    token: String,
+    /// The URL of this connection. Its password may be an access token.
+    uri: Mutex<AMQPUri>,
     /// The queues whose declaration the broker has rejected on this connection.
     pub(super) undeclarable: Mutex<BTreeSet<ShortString>>,
 }
@@ -252,12 +253,11 @@ impl Link {
         };
         let properties = ConnectionProperties::default().with_connection_name(name.into());
         let runtime = lapin::runtime::default_runtime()?;
-        let token: String = uri.authority.userinfo.password.clone();
-        let connection = Connection::connector(uri, runtime, hand_over, properties).await?;
+        let connection = Connection::connector(uri.clone(), runtime, hand_over, properties).await?;
         Ok(Self {
             connection,
             socket,
-            token,
+            uri: Mutex::new(uri),
             undeclarable: Mutex::default(),
         })
     }
@@ -338,6 +338,28 @@ impl Link {
         std::future::pending().await
     }
 
+    /// Sends the token of `renewed` on this connection. The broker closes the connection if it refuses the token.
+    pub(super) async fn update_token(&self, renewed: &Endpoint) -> Result<()> {
+        let list: String = renewed.urls().await?;
+        // A URL that differs in more than its token may lead to another broker, which the consumer must then move to.
+        let uri: AMQPUri = urls_in(&list)
+            .into_iter()
+            .filter_map(|url| renewed.parse(url).ok())
+            .find(|uri| without_password(uri) == without_password(&lock(&self.uri)))
+            .ok_or_else(|| unavailable("the URL has changed in more than its token"))?;
+        let token: &str = &uri.authority.userinfo.password;
+        let updated = self
+            .connection
+            .update_secret(token.into(), "the token has expired".into());
+        updated
+            .await
+            .map_err(|error| unavailable(format!("the broker refused the token ({error})")))?;
+        *lock(&self.uri) = uri;
+        // The new token can have other permissions.
+        lock(&self.undeclarable).clear();
+        Ok(())
+    }
+
     /// Resolves when the connection is unblocked or closed.
     pub(super) async fn unblocked(&self) {
         while self.is_blocked() && self.is_up() {
@@ -366,6 +388,12 @@ impl Link {
     pub(super) fn cut(&self) {
         self.socket.cut();
     }
+}
+
+fn without_password(uri: &AMQPUri) -> AMQPUri {
+    let mut uri: AMQPUri = uri.clone();
+    uri.authority.userinfo.password.clear();
+    uri
 }
 
 fn is_unreachable(error: &lapin::Error) -> bool {

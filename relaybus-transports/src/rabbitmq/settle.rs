@@ -9,6 +9,7 @@
 //! limit, so an outage would dead-letter it.
 
 use std::hash::{DefaultHasher, Hash, Hasher};
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -50,13 +51,18 @@ pub(super) struct Settler {
     /// The hash of the message that the consumer is retrying, and when storing it first failed. This survives
     /// reconnects, so that the broker's `consumer_timeout` cannot restart the `redelivery_max_age` period.
     pub(super) waiting: Mutex<Option<(u64, Timestamp)>>,
-    /// Notified whenever the consumer waits to retry a message that it could neither store nor copy.
-    pub(super) holds: Notify,
+    /// Locked while a batch is being settled.
+    pub(super) settling: tokio::sync::Mutex<()>,
+    /// Whether the consumer's token expired before the current batch arrived, and has not been replaced yet.
+    pub(super) awaits_token: AtomicBool,
+    /// Notified whenever a consumer that awaits a token holds a message that it could neither store nor copy.
+    pub(super) stuck: Notify,
 }
 
 impl Settler {
     /// Stores, retries or dead-letters each message. Returns early only if the transport stops or the channel closes.
     pub(super) async fn settle(&self, channel: &Channel, held: Vec<Delivery>) -> lapin::Result<()> {
+        let _settling = self.settling.lock().await;
         if !self.options.keeps_order() || held.len() == 1 {
             return self.settle_together(channel, held).await;
         }
@@ -115,7 +121,10 @@ impl Settler {
             if !held.is_empty() && self.hold(channel, delay).await.is_none() {
                 return Ok(());
             }
-            rounds += 1;
+            // The delay does not grow without a token, so that the batch moves on soon after the issuer returns.
+            if !self.awaits_token.load(Relaxed) {
+                rounds += 1;
+            }
         }
         *lock(&self.waiting) = None;
         Ok(())
@@ -140,7 +149,9 @@ impl Settler {
     }
 
     async fn hold(&self, channel: &Channel, delay: Duration) -> Option<()> {
-        self.holds.notify_waiters();
+        if self.awaits_token.load(Relaxed) {
+            self.stuck.notify_waiters();
+        }
         self.wait(channel, delay).await
     }
 
@@ -165,12 +176,15 @@ impl Settler {
         let (transport, messages) = (self.options.name.as_str(), held.len());
         tracing::warn!(transport, messages, error = %Escaped(&error), code = error.code(), "could not store received messages in the inbox");
         let now = SystemClock::default().now();
+        // Without a token, the consumer may be unable to pass a message on to a healthy member, so no message ages.
+        let may_age: bool = !self.awaits_token.load(Relaxed);
+        lock(&self.waiting).take_if(|_| !may_age);
         let since = held
             .first()
             .map_or(now, |first| self.waits_since(first, now));
         let (old, young): (Vec<_>, Vec<_>) = held.into_iter().partition(|delivery| {
-            now.since(copy_headers::first_failure(delivery).unwrap_or(since))
-                >= self.options.max_age
+            let age = now.since(copy_headers::first_failure(delivery).unwrap_or(since));
+            may_age && age >= self.options.max_age
         });
         for delivery in &old {
             if self.stopping.is_cancelled() || !channel.status().connected() {

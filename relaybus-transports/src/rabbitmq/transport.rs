@@ -1,6 +1,7 @@
 //! Implements `Transport` for RabbitMQ: startup, readiness and shutdown.
 
 use std::fmt;
+use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex};
 
 use futures_util::FutureExt;
@@ -61,21 +62,21 @@ impl RabbitMqTransport {
     /// for rotating passwords and OAuth 2 tokens, or to discover the nodes of a cluster.
     ///
     /// When a token expires, RabbitMQ keeps the connection open, but rejects sends, declarations and binds. At the
-    /// first such rejection, the transport replaces the connection, and is not ready for one `reconnect_backoff`. The
-    /// route retries the rejected sends, and may repeat others that were in flight. A rejection for a missing
-    /// permission never closes the connection.
+    /// first such rejection, the transport asks for a new token. A rejection for a missing permission never closes the
+    /// connection.
     ///
-    /// - A consumer keeps its connection, and keeps receiving, until the function returns another token. Meanwhile,
-    ///   it cannot restore a deleted binding, or copy a message to a retry queue or the dead-letter queue. An invalid
-    ///   message can then be dead-lettered without its reason, which only the log has.
+    /// - A sender replaces its connection, and is not ready for one `reconnect_backoff`. The route retries the rejected
+    ///   sends, and may repeat others that were in flight.
+    /// - A consumer sends the new token on its open connection, and keeps its messages. It reconnects instead if the URL
+    ///   has changed in more than the token, or if the broker refuses or ignores the token. Like a restart, that returns
+    ///   the prefetched messages, and counts toward their `delivery_limit`. For a cluster, return all nodes on each call.
+    /// - A consumer keeps receiving until the function returns another token. Meanwhile, it cannot restore a deleted
+    ///   binding, or copy a message to a retry queue or the dead-letter queue. An invalid message can then be
+    ///   dead-lettered without its reason, which only the log has.
     /// - If it can neither store nor dead-letter a message in that time, it holds the message and those that it has
-    ///   prefetched. `redelivery_max_age` still applies. A member of an ordered group leaves the queue instead, unless
-    ///   the message has used half of its `delivery_limit`. With an `existing_queue`, set that option to the queue's
-    ///   own limit. With `ordered_batches`, up to 500 messages that were returned twice are later stored one at a time.
-    /// - Reconnecting returns the prefetched messages, which counts toward their `delivery_limit`. An unordered consumer
-    ///   keeps settling until none of them has used half of it, or any of it on an `existing_queue`. A deleted binding
-    ///   stays missing meanwhile, so new messages can be lost. The consumer cannot see messages that are still on their
-    ///   way, so a limit of 1 or 2 can also dead-letter healthy messages. Prefer the default limit.
+    ///   prefetched, regardless of `redelivery_max_age`. A member of an ordered group leaves the queue instead, if the
+    ///   return stays within half of the message's `delivery_limit`, or is its first on an `existing_queue`. With
+    ///   `ordered_batches`, up to 500 messages that were returned twice are later stored one at a time.
     /// - With a fixed URL or `reconnect(false)`, the connection stays, and sends keep failing.
     /// - A consumer always settles the batch that it had when it noticed the expiry, which can take one
     ///   `redeclare_interval`. While it holds a message during a database outage, it therefore cannot restore a deleted
@@ -252,7 +253,9 @@ impl Inner {
             publishing: self.publishing.clone(),
             stopping: self.stopping.clone(),
             waiting: Mutex::default(),
-            holds: Notify::new(),
+            settling: tokio::sync::Mutex::default(),
+            awaits_token: AtomicBool::new(false),
+            stuck: Notify::new(),
         };
         let duty = Arc::new(Consuming::new(settler, patterns));
         let keeping =

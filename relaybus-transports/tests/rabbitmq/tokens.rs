@@ -4,8 +4,8 @@ use std::future::{pending, ready};
 use std::io::Write;
 use std::panic::AssertUnwindSafe;
 use std::process::{Command, Stdio};
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::SeqCst};
+use std::sync::{Arc, Mutex};
 use std::time::UNIX_EPOCH;
 
 use base64::prelude::{BASE64_URL_SAFE_NO_PAD as BASE64, Engine};
@@ -39,14 +39,6 @@ enum Outage {
     OldToken,
 }
 
-/// Which part of the topology the application has declared itself.
-#[derive(Clone, Copy)]
-enum Existing {
-    Nothing,
-    Exchange,
-    Queue,
-}
-
 /// The application function's answer, or `None` if the function never returns.
 type Answer = Option<Result<String, BoxError>>;
 
@@ -61,11 +53,13 @@ async fn the_transport_continues_with_a_new_token() {
         bindings_are_restored(&issuer, true).boxed_local(),
         a_held_message_is_not_requeued(&issuer).boxed_local(),
         a_held_message_does_not_wait_for_the_issuer(&issuer).boxed_local(),
-        prefetched_messages_are_returned_once(&issuer, Existing::Nothing, false).boxed_local(),
-        prefetched_messages_are_returned_once(&issuer, Existing::Nothing, true).boxed_local(),
-        prefetched_messages_are_returned_once(&issuer, Existing::Exchange, false).boxed_local(),
-        prefetched_messages_are_returned_once(&issuer, Existing::Exchange, true).boxed_local(),
-        prefetched_messages_are_returned_once(&issuer, Existing::Queue, true).boxed_local(),
+        new_tokens_return_no_messages(&issuer, false).boxed_local(),
+        new_tokens_return_no_messages(&issuer, true).boxed_local(),
+        another_address_gets_a_new_connection(&issuer).boxed_local(),
+        another_user_gets_a_new_connection(&issuer).boxed_local(),
+        a_message_without_spare_returns_is_held(&issuer, false).boxed_local(),
+        a_message_without_spare_returns_is_held(&issuer, true).boxed_local(),
+        a_waiting_member_still_registers(&issuer).boxed_local(),
         a_forbidden_key_keeps_the_connection(&issuer).boxed_local(),
         an_irreplaceable_connection_is_kept(&issuer, false).boxed_local(),
         an_irreplaceable_connection_is_kept(&issuer, true).boxed_local(),
@@ -124,31 +118,30 @@ async fn bindings_are_restored(issuer: &Issuer, is_existing: bool) {
     });
     let transport = transport.await;
     until("the token is refused", async || !refusals(&rig).is_empty()).await;
-    let (queue, exchange) = (rig.queue("").into(), rig.exchange.as_str().into());
-    let operator = rig.plain().await;
-    let unbound = operator.queue_unbind(queue, exchange, "orders.*".into(), table([]));
-    unbound.await.unwrap();
+    unbind(&rig).await;
     send_as_guest(&rig).await;
     heard.until(1).await;
     until("ready", async || transport.is_ready()).await;
 }
 
-/// Otherwise each expiry during a database outage would count toward the message's delivery limit.
+/// The broker closes the connection when it refuses a token, which would count toward the message's delivery limit.
 async fn a_held_message_is_not_requeued(issuer: &Issuer) {
     let (rig, heard) = issuer.rig();
     let rig = rig.ordered();
     backlog(rig.options(), 1).await;
     heard.fail_always(true);
     let redeclaring = |options: RabbitMqOptions, _: &str| options.redeclare_interval(SOON * 4);
-    let _transport = issuer.expired(&rig, &heard, redeclaring).await;
+    let invalid = |[_, new]: &[String; 2]| Some(Ok(new.replace("service:", "service:x")));
+    let transport = issuer
+        .expired_with(&rig, &heard, redeclaring, invalid)
+        .await;
     until("the connection is refused repeatedly", async || {
         refusals(&rig).len() > 15
     })
     .await;
-    let connections = rig.proxy.accepted();
     heard.fail_always(false);
     heard.until(1).await;
-    until("replaced", async || rig.proxy.accepted() > connections).await;
+    until("not ready", async || !transport.is_ready()).await;
 }
 
 /// A consumer that left would requeue the message, and could not store it until the issuer answers.
@@ -168,61 +161,120 @@ async fn a_held_message_does_not_wait_for_the_issuer(issuer: &Issuer) {
     heard.until(1).await;
 }
 
-/// Members that get their tokens one after another must not use up the delivery limit. But settling a whole backlog
-/// first would lose messages, because the old connection cannot restore a deleted binding.
-async fn prefetched_messages_are_returned_once(
-    issuer: &Issuer,
-    existing: Existing,
-    were_returned: bool,
-) {
+/// Members that get their tokens one after another must not use up the delivery limit. And a backlog must not delay the
+/// restoring of a deleted binding, which would lose messages.
+async fn new_tokens_return_no_messages(issuer: &Issuer, has_existing_exchange: bool) {
     let (rig, heard) = issuer.rig();
-    backlog(
-        rig.options().delivery_limit(2),
-        if were_returned { 3 } else { 0 },
-    )
-    .await;
-    let other_member = rig.plain().await;
-    let get = || other_member.basic_get(rig.queue("").into(), BasicGetOptions::default());
-    while get().await.unwrap().is_some() {}
-    let is_issuer_up = Arc::new(AtomicBool::new(false));
-    let is_up = is_issuer_up.clone();
-    // The broker refuses the new token, so a consumer that has left never returns.
-    let renew = move |urls @ [_, new]: &[String; 2]| match is_up.load(SeqCst) {
-        true => Some(Ok(new.replace("service:", "service:x"))),
-        false => down(urls),
+    drop(connected(rig.options_at(&rig.direct)).await);
+    let (next, calls) = (Arc::new(Mutex::new(None)), Arc::new(AtomicUsize::new(0)));
+    let (issued, counted) = (next.clone(), calls.clone());
+    let renew = move |urls: &[String; 2]| {
+        counted.fetch_add(1, SeqCst);
+        issued.lock().unwrap().take().map(Ok).or_else(|| down(urls))
     };
     let adjust = |options: RabbitMqOptions, _: &str| {
-        let options = options.redeclare_interval(SOON * 4).batch_size(1);
-        match existing {
-            Existing::Nothing => options.delivery_limit(2),
-            Existing::Exchange => options.delivery_limit(2).existing_exchange(&rig.exchange),
-            Existing::Queue => options.existing_queue(rig.queue("")),
+        let options = options
+            .redeclare_interval(SOON * 4)
+            .store_attempts(u32::MAX);
+        match has_existing_exchange {
+            true => options.existing_exchange(&rig.exchange),
+            false => options,
         }
     };
     let _transport = issuer.expired_with(&rig, &heard, adjust, renew).await;
-    until("the token is refused", async || refusals(&rig).len() > 1).await;
-    heard.fail_always(true);
-    if were_returned {
+    let connections = rig.proxy.accepted();
+    let guest = connected(rig.options_at(&rig.direct)).await;
+    let sent = events(8);
+    for (start, lifetime) in [(0, 15), (4, NEVER.as_secs())] {
+        let before = calls.load(SeqCst);
+        until("the issuer is asked", async || calls.load(SeqCst) > before).await;
+        heard.fail_always(true);
+        deliver(&guest, &sent[start..start + 3]).await;
+        unbind(&rig).await;
+        *next.lock().unwrap() = Some(issuer.url(&rig, now() + lifetime));
+        // This send is repeated until the queue is bound again.
+        deliver(&guest, &sent[start + 3..start + 4]).await;
+        assert_eq!(rig.proxy.accepted(), connections);
+        heard.fail_always(false);
+        heard.until(start + 4).await;
+    }
+}
+
+async fn another_address_gets_a_new_connection(issuer: &Issuer) {
+    let (rig, heard) = issuer.rig();
+    let elsewhere = Rig::at(&rig.direct);
+    let url = issuer.url(&elsewhere, now() + NEVER.as_secs());
+    let redeclaring = |options: RabbitMqOptions, _: &str| options.redeclare_interval(SOON * 4);
+    let renew = move |_: &[String; 2]| Some(Ok(url.clone()));
+    let _transport = issuer.expired_with(&rig, &heard, redeclaring, renew).await;
+    until("moved", async || elsewhere.proxy.open() == 1).await;
+    send_as_guest(&rig).await;
+    heard.until(1).await;
+}
+
+/// The broker does not let an open connection change its user.
+async fn another_user_gets_a_new_connection(issuer: &Issuer) {
+    let (rig, heard) = issuer.rig();
+    let url = issuer.url_of("successor", &rig, now() + NEVER.as_secs());
+    let redeclaring = |options: RabbitMqOptions, _: &str| options.redeclare_interval(SOON * 4);
+    let renew = move |_: &[String; 2]| Some(Ok(url.clone()));
+    let _transport = issuer.expired_with(&rig, &heard, redeclaring, renew).await;
+    unbind(&rig).await;
+    send_as_guest(&rig).await;
+    heard.until(1).await;
+}
+
+/// The message must not be returned, dead-lettered for its age, or retried ever more slowly.
+async fn a_message_without_spare_returns_is_held(issuer: &Issuer, has_existing_queue: bool) {
+    let (rig, heard) = issuer.rig();
+    let other_member = rig.plain().await;
+    if has_existing_queue {
+        backlog(rig.options(), 1).await;
+        let got = other_member.basic_get(rig.queue("").into(), BasicGetOptions::default());
+        assert!(got.await.unwrap().is_some());
+    }
+    let rig = rig.ordered();
+    let adjust = |options: RabbitMqOptions, _: &str| {
+        let options = options.redeclare_interval(SOON * 4).store_attempts(1);
+        let options = options
+            .redelivery_backoff(SOON, NEVER)
+            .redelivery_max_age(SOON);
+        match has_existing_queue {
+            true => options.existing_queue(rig.queue("")),
+            false => options.delivery_limit(1),
+        }
+    };
+    let is_asked = Arc::new(AtomicBool::new(false));
+    let asked = is_asked.clone();
+    let renew = move |urls: &[String; 2]| {
+        asked.store(true, SeqCst);
+        down(urls)
+    };
+    let _transport = issuer.expired_with(&rig, &heard, adjust, renew).await;
+    until("the issuer is asked", async || is_asked.load(SeqCst)).await;
+    heard.fail_next(30);
+    if has_existing_queue {
         other_member.close(200, "leaving".into()).await.unwrap();
     } else {
-        deliver(&connected(rig.options_at(&rig.direct)).await, &events(3)).await;
+        send_as_guest(&rig).await;
     }
-    heard.until_failed().await;
-    for is_up in [false, true] {
-        is_issuer_up.store(is_up, SeqCst);
-        let before = refusals(&rig).len();
-        until("the consumer is still connected", async || {
-            refusals(&rig).len() > before + 15
-        })
-        .await;
-    }
-    heard.fail_always(false);
-    if were_returned {
-        heard.until(3).await;
-    } else {
-        rig.take(&rig.queue(""), 2).await;
-        assert_eq!(heard.stored().len(), 1);
-    }
+    heard.until(1).await;
+}
+
+/// A member may skip the count of subscribers if it lacks the permission, but not if its token has expired.
+async fn a_waiting_member_still_registers(issuer: &Issuer) {
+    let (rig, heard) = issuer.rig();
+    let rig = rig.ordered();
+    let (first, _) = listening(rig.options_at(&rig.direct).delivery_limit(1)).await;
+    let adjust = |options: RabbitMqOptions, _: &str| options.delivery_limit(1);
+    let _transport = issuer.expired(&rig, &heard, adjust).await;
+    first.close().await.unwrap();
+    send_as_guest(&rig).await;
+    heard.until(1).await;
+    assert!(
+        Logs.with(&["cannot count the group's members", &rig.exchange])
+            .is_empty()
+    );
 }
 
 async fn a_forbidden_key_keeps_the_connection(issuer: &Issuer) {
@@ -291,13 +343,11 @@ async fn a_consumer_waits_for_a_new_token(issuer: &Issuer, outage: Outage) {
     assert_eq!(rig.proxy.accepted(), connections);
 
     // One token is enough, even if the issuer then fails again.
+    unbind(&rig).await;
     tokens.add_permits(1);
-    until("replaced", async || {
-        rig.proxy.accepted() > connections && transport.is_ready()
-    })
-    .await;
     deliver(&connected(rig.options_at(&rig.direct)).await, &events(2)).await;
     heard.until(2).await;
+    assert_eq!(rig.proxy.accepted(), connections);
 }
 
 /// The consumer can copy a message neither to the dead-letter queue nor to a retry queue.
@@ -309,12 +359,12 @@ async fn a_consumer_without_a_token_does_not_block_its_group(
     let (rig, heard) = issuer.rig();
     let rig = rig.ordered();
     let adjust = |options: RabbitMqOptions, _: &str| {
-        let options = options.delivery_limit(5);
+        let options = options.delivery_limit(6);
         options.redeclare_interval(SOON * 4).startup_timeout(NEVER)
     };
     let transport = issuer.expired_with(&rig, &heard, adjust, renew).await;
     until("the token is refused", async || !refusals(&rig).is_empty()).await;
-    let healthy = rig.options_at(&rig.direct).delivery_limit(5);
+    let healthy = rig.options_at(&rig.direct).delivery_limit(6);
     let healthy = healthy.build().unwrap();
     let heard_by_healthy = Listener::new(PATIENCE);
     subscribe(&healthy, heard_by_healthy.clone()).await.unwrap();
@@ -401,15 +451,19 @@ impl Issuer {
         }
     }
 
-    /// The URL with a token that allows everything except routing keys that lack a dot.
     fn url(&self, rig: &Rig, expiry: u64) -> String {
+        self.url_of("service", rig, expiry)
+    }
+
+    /// The URL with a token that allows `user` everything except routing keys that lack a dot.
+    fn url_of(&self, user: &str, rig: &Rig, expiry: u64) -> String {
         let scope = [
             "broker.configure:*/*",
             "broker.read:*/*/*",
             "broker.write:*/*/*.*",
         ];
         let claims =
-            serde_json::json!({ "sub": "service", "aud": "broker", "exp": expiry, "scope": scope });
+            serde_json::json!({ "sub": user, "aud": "broker", "exp": expiry, "scope": scope });
         let header = BASE64.encode(r#"{"alg":"RS256","kid":"key"}"#);
         let content = format!("{header}.{}", BASE64.encode(claims.to_string()));
         let signature = BASE64.encode(openssl(
@@ -428,6 +482,13 @@ fn down(_urls: &[String; 2]) -> Answer {
 
 async fn send_as_guest(rig: &Rig) {
     deliver(&connected(rig.options_at(&rig.direct)).await, &events(1)).await;
+}
+
+async fn unbind(rig: &Rig) {
+    let (queue, exchange) = (rig.queue("").into(), rig.exchange.as_str().into());
+    let operator = rig.plain().await;
+    let unbound = operator.queue_unbind(queue, exchange, "orders.*".into(), table([]));
+    unbound.await.unwrap();
 }
 
 fn refusals(rig: &Rig) -> Vec<String> {
