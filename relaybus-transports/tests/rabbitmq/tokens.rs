@@ -59,7 +59,7 @@ async fn the_transport_continues_with_a_new_token() {
         another_user_gets_a_new_connection(&issuer).boxed_local(),
         a_message_without_spare_returns_is_held(&issuer, false).boxed_local(),
         a_message_without_spare_returns_is_held(&issuer, true).boxed_local(),
-        a_waiting_member_still_registers(&issuer).boxed_local(),
+        an_expiry_does_not_admit_a_waiting_member(&issuer).boxed_local(),
         a_forbidden_key_keeps_the_connection(&issuer).boxed_local(),
         an_irreplaceable_connection_is_kept(&issuer, false).boxed_local(),
         an_irreplaceable_connection_is_kept(&issuer, true).boxed_local(),
@@ -251,6 +251,7 @@ async fn a_message_without_spare_returns_is_held(issuer: &Issuer, has_existing_q
         down(urls)
     };
     let _transport = issuer.expired_with(&rig, &heard, adjust, renew).await;
+    is_asked.store(false, SeqCst);
     until("the issuer is asked", async || is_asked.load(SeqCst)).await;
     heard.fail_next(30);
     if has_existing_queue {
@@ -262,19 +263,16 @@ async fn a_message_without_spare_returns_is_held(issuer: &Issuer, has_existing_q
 }
 
 /// A member may skip the count of subscribers if it lacks the permission, but not if its token has expired.
-async fn a_waiting_member_still_registers(issuer: &Issuer) {
+async fn an_expiry_does_not_admit_a_waiting_member(issuer: &Issuer) {
     let (rig, heard) = issuer.rig();
     let rig = rig.ordered();
     let (first, _) = listening(rig.options_at(&rig.direct).delivery_limit(1)).await;
     let adjust = |options: RabbitMqOptions, _: &str| options.delivery_limit(1);
-    let _transport = issuer.expired(&rig, &heard, adjust).await;
+    let transport = issuer.expired_with(&rig, &heard, adjust, down).await;
     first.close().await.unwrap();
-    send_as_guest(&rig).await;
-    heard.until(1).await;
-    assert!(
-        Logs.with(&["cannot count the group's members", &rig.exchange])
-            .is_empty()
-    );
+    until("not ready", async || !transport.is_ready()).await;
+    let uncounted = Logs.with(&["let this user declare and read the queue", &rig.exchange]);
+    assert!(uncounted.is_empty(), "{uncounted:?}");
 }
 
 async fn a_forbidden_key_keeps_the_connection(issuer: &Issuer) {
