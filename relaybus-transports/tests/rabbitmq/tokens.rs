@@ -170,7 +170,8 @@ async fn new_tokens_return_no_messages(issuer: &Issuer, has_existing_exchange: b
     let (issued, counted) = (next.clone(), calls.clone());
     let renew = move |urls: &[String; 2]| {
         counted.fetch_add(1, SeqCst);
-        issued.lock().unwrap().take().map(Ok).or_else(|| down(urls))
+        let cached: Option<String> = issued.lock().unwrap().clone();
+        cached.map(Ok).or_else(|| down(urls))
     };
     let adjust = |options: RabbitMqOptions, _: &str| {
         let options = options
