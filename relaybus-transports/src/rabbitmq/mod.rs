@@ -29,6 +29,7 @@ mod message;
 mod options;
 mod publisher;
 mod reconnect;
+mod renewal;
 mod retry_queues;
 mod send;
 mod settle;

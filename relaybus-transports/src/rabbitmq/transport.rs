@@ -62,21 +62,24 @@ impl RabbitMqTransport {
     /// for rotating passwords and OAuth 2 tokens, or to discover the nodes of a cluster.
     ///
     /// When a token expires, RabbitMQ keeps the connection open, but rejects sends, declarations and binds. At the
-    /// first such rejection, the transport asks for a new token. A rejection for a missing permission never closes the
-    /// connection.
+    /// first such rejection, the transport calls `url` for a new token.
     ///
     /// - A sender replaces its connection, and is not ready for one `reconnect_backoff`. The route retries the rejected
-    ///   sends, and may repeat others that were in flight.
-    /// - A consumer sends the new token on its open connection, and keeps its messages. It reconnects instead if the URL
-    ///   has changed in more than the token, or if the broker refuses or ignores the token. Like a restart, that returns
-    ///   the prefetched messages, and counts toward their `delivery_limit`. For a cluster, return all nodes on each call.
-    /// - A consumer keeps receiving until the function returns another token. Meanwhile, it cannot restore a deleted
-    ///   binding, or copy a message to a retry queue or the dead-letter queue. An invalid message can then be
-    ///   dead-lettered without its reason, which only the log has.
-    /// - If it can neither store nor dead-letter a message in that time, it holds the message and those that it has
-    ///   prefetched, regardless of `redelivery_max_age`. A member of an ordered group leaves the queue instead, if the
-    ///   return stays within half of the message's `delivery_limit`, or is its first on an `existing_queue`. With
-    ///   `ordered_batches`, up to 500 messages that were returned twice are later stored one at a time.
+    ///   sends, and may repeat others that were in flight. A send that lacks a permission never closes the connection.
+    /// - A consumer sends the new token on its open connection, and keeps its messages. It then checks the permission to
+    ///   read, for which the broker and the client each log an error about `x-priority`.
+    /// - The consumer reconnects instead if the URL has changed in more than the token, if the broker refuses or ignores
+    ///   the token, or if a permission is missing. Like a restart, that returns the prefetched messages, and counts
+    ///   toward their `delivery_limit`. For a cluster, return all nodes on each call.
+    /// - While `url` fails or returns the expired token, a consumer keeps receiving. It stays ready unless a bind to an
+    ///   `existing_exchange` has failed. It cannot restore a deleted binding, or copy a message to a retry queue or the dead-letter
+    ///   queue. An invalid message can then be dead-lettered without its reason, which only the log has.
+    /// - If such a consumer can neither store nor dead-letter a message, it holds the message and those that it has
+    ///   prefetched, regardless of `redelivery_max_age`.
+    /// - A member of an ordered group leaves the queue instead, so that a standby can continue. Leaving returns the
+    ///   message, so the member stays if that would use more than half of the `delivery_limit`. On an `existing_queue`,
+    ///   it stays if the message was ever returned. With `ordered_batches`, up to 500 messages that were returned twice
+    ///   are later stored one at a time.
     /// - With a fixed URL or `reconnect(false)`, the connection stays, and sends keep failing.
     /// - A consumer always settles the batch that it had when it noticed the expiry, which can take one
     ///   `redeclare_interval`. While it holds a message during a database outage, it therefore cannot restore a deleted

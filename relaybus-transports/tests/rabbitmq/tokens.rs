@@ -57,6 +57,8 @@ async fn the_transport_continues_with_a_new_token() {
         new_tokens_return_no_messages(&issuer, true).boxed_local(),
         another_address_gets_a_new_connection(&issuer).boxed_local(),
         another_user_gets_a_new_connection(&issuer).boxed_local(),
+        a_new_token_waits_for_the_current_batch(&issuer).boxed_local(),
+        a_token_that_may_not_read_ends_the_subscription(&issuer).boxed_local(),
         a_message_without_spare_returns_is_held(&issuer, false).boxed_local(),
         a_message_without_spare_returns_is_held(&issuer, true).boxed_local(),
         an_expiry_does_not_admit_a_waiting_member(&issuer).boxed_local(),
@@ -186,7 +188,7 @@ async fn new_tokens_return_no_messages(issuer: &Issuer, has_existing_exchange: b
     let connections = rig.proxy.accepted();
     let guest = connected(rig.options_at(&rig.direct)).await;
     let sent = events(8);
-    for (start, lifetime) in [(0, 15), (4, NEVER.as_secs())] {
+    for (start, lifetime) in [(0, 20), (4, NEVER.as_secs())] {
         let before = calls.load(SeqCst);
         until("the issuer is asked", async || calls.load(SeqCst) > before).await;
         heard.fail_always(true);
@@ -216,13 +218,56 @@ async fn another_address_gets_a_new_connection(issuer: &Issuer) {
 /// The broker does not let an open connection change its user.
 async fn another_user_gets_a_new_connection(issuer: &Issuer) {
     let (rig, heard) = issuer.rig();
-    let url = issuer.url_of("successor", &rig, now() + NEVER.as_secs());
+    let url = issuer.url_of(&rig, now() + NEVER.as_secs(), "successor", "*");
     let redeclaring = |options: RabbitMqOptions, _: &str| options.redeclare_interval(SOON * 4);
     let renew = move |_: &[String; 2]| Some(Ok(url.clone()));
     let _transport = issuer.expired_with(&rig, &heard, redeclaring, renew).await;
     unbind(&rig).await;
     send_as_guest(&rig).await;
     heard.until(1).await;
+}
+
+/// The broker refuses this token, and closes the connection.
+async fn a_new_token_waits_for_the_current_batch(issuer: &Issuer) {
+    let (rig, heard) = issuer.rig();
+    let is_asked = Arc::new(AtomicBool::new(false));
+    let (asked, store) = (is_asked.clone(), heard.clone());
+    let renew = move |urls @ [_, new]: &[String; 2]| {
+        asked.store(true, SeqCst);
+        match store.failures_left() {
+            0 => Some(Ok(new.replace("service:", "service:x"))),
+            _ => down(urls),
+        }
+    };
+    let adjust = |options: RabbitMqOptions, _: &str| {
+        let options = options.redeclare_interval(SOON * 4);
+        options.store_backoff(SOON * 20, SOON * 20)
+    };
+    heard.fail_next(1);
+    let _transport = issuer.expired_with(&rig, &heard, adjust, renew).await;
+    is_asked.store(false, SeqCst);
+    until("the issuer is asked", async || is_asked.load(SeqCst)).await;
+    send_as_guest(&rig).await;
+    heard.until(1).await;
+}
+
+/// The broker does not check an existing subscription against a new token.
+async fn a_token_that_may_not_read_ends_the_subscription(issuer: &Issuer) {
+    let (rig, heard) = issuer.rig();
+    backlog(rig.options(), 0).await;
+    let url = issuer.url_of(&rig, now() + NEVER.as_secs(), "service", "*.dead");
+    let adjust = |options: RabbitMqOptions, _: &str| {
+        let options = options.redeclare_interval(SOON * 4);
+        options.existing_queue(rig.queue(""))
+    };
+    let renew = move |_: &[String; 2]| Some(Ok(url.clone()));
+    let transport = issuer.expired_with(&rig, &heard, adjust, renew).await;
+    until("the subscription is refused", async || {
+        transport
+            .problem()
+            .is_some_and(|why| why.contains("read access to queue"))
+    })
+    .await;
 }
 
 /// The message must not be returned, dead-lettered for its age, or retried ever more slowly.
@@ -335,7 +380,14 @@ async fn a_consumer_waits_for_a_new_token(issuer: &Issuer, outage: Outage) {
     let redeclaring = |options: RabbitMqOptions, _: &str| options.redeclare_interval(SOON * 4);
     let transport = issuer.expired_with(&rig, &heard, redeclaring, renew).await;
     let connections = rig.proxy.accepted();
-    until("the issuer is asked again", async || calls.load(SeqCst) > 3).await;
+    until("the issuer is asked again", async || {
+        calls.load(SeqCst) > 20
+    })
+    .await;
+    // The broker logs each refusal, so the consumer does not redeclare meanwhile.
+    let declaration = format!("configure access to queue '{}'", rig.queue(""));
+    let refused = Logs.with(&["Channel closed", &declaration]);
+    assert!((1..4).contains(&refused.len()), "{refused:?}");
     assert!(transport.is_ready());
     send_as_guest(&rig).await;
     heard.until(1).await;
@@ -451,14 +503,14 @@ impl Issuer {
     }
 
     fn url(&self, rig: &Rig, expiry: u64) -> String {
-        self.url_of("service", rig, expiry)
+        self.url_of(rig, expiry, "service", "*")
     }
 
-    /// The URL with a token that allows `user` everything except routing keys that lack a dot.
-    fn url_of(&self, user: &str, rig: &Rig, expiry: u64) -> String {
+    /// The URL with a token that lets `user` read the names that match `readable`, and send with keys that have a dot.
+    fn url_of(&self, rig: &Rig, expiry: u64, user: &str, readable: &str) -> String {
         let scope = [
             "broker.configure:*/*",
-            "broker.read:*/*/*",
+            &format!("broker.read:*/{readable}/*"),
             "broker.write:*/*/*.*",
         ];
         let claims =
