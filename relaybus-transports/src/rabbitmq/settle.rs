@@ -63,6 +63,10 @@ impl Settler {
     /// Stores, retries or dead-letters each message. Returns early only if the transport stops or the channel closes.
     pub(super) async fn settle(&self, channel: &Channel, held: Vec<Delivery>) -> lapin::Result<()> {
         let _settling = self.settling.lock().await;
+        // The broker has requeued the messages of a closed channel. The consumer's next read returns the error.
+        if !channel.status().connected() {
+            return Ok(());
+        }
         if !self.options.keeps_order() || held.len() == 1 {
             return self.settle_together(channel, held).await;
         }
