@@ -14,6 +14,7 @@ use super::harm::Harm;
 use super::journal::{Line, Start, What};
 use super::plan::Kind;
 use super::publisher::Answer;
+use super::sessions_of;
 
 /// The type of the events that the transactional handler publishes.
 pub(super) const BOOKED: &str = "crash.booked.v1";
@@ -495,10 +496,11 @@ impl<'a> Judge<'a> {
         let started = &journal[number];
         let isolates =
             |line: &&Line| line.process == started.process && line.what == What::Isolates;
-        journal[..number]
-            .iter()
-            .rfind(isolates)
-            .is_some_and(|began| {
+        // The journal does not say which dispatcher waits. Once a wait has timed out, another dispatcher can begin one.
+        let waits = journal[..number].iter().rev().filter(isolates);
+        waits
+            .take(sessions_of(started.process).into())
+            .any(|began| {
                 // Accept 3/4 of a lease, because the journal may record the start of the wait late.
                 Duration::from_micros(started.micros.saturating_sub(began.micros))
                     >= self.evidence.lease * 3 / 4

@@ -460,6 +460,28 @@ fn a_poison_message_is_allowed_an_extra_attempt_only_if_it_could_not_run_alone()
 }
 
 #[test]
+fn a_newer_wait_for_isolation_hides_a_timeout_only_in_a_process_with_one_dispatcher() {
+    for (process, is_reported) in [(55, true), (56, false)] {
+        let mut evidence = well();
+        evidence.lease = std::time::Duration::from_secs(2);
+        let (last, ..) = evidence.starts("poison").nth(3).unwrap();
+        evidence.journal[last].process = process;
+        again(&mut evidence, last, 54, 4, 4);
+        harm(&mut evidence, last);
+        let mut older = evidence.journal[last].clone();
+        older.what = What::Isolates;
+        evidence.journal[last].micros += 2_000_000;
+        let newer = Line {
+            micros: evidence.journal[last].micros,
+            ..older.clone()
+        };
+        evidence.journal.splice(last..last, [older, newer]);
+        let faults = judge(&evidence).0.concat();
+        assert_eq!(faults.is_empty(), !is_reported, "{faults}");
+    }
+}
+
+#[test]
 fn violations_in_optional_features_are_detected() {
     let dead_letter = |code: &'static str, attempts: u32| {
         move |e: &mut Evidence| {
