@@ -3,6 +3,7 @@
 //! The broker keeps delivering after an expiry. Reconnecting would return the prefetched messages, and members that
 //! reconnect one after another could use up their delivery limit.
 
+use std::pin::pin;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
@@ -13,14 +14,14 @@ use relaybus::__private::Escaped;
 use relaybus::Result;
 
 use super::connection::{Endpoint, Link};
-use super::error::{PRECONDITION_FAILED, cannot, reply_code, unavailable};
+use super::error::{PRECONDITION_FAILED, cannot, reply_code, token_expired, unavailable};
 use super::message::text;
 use super::options::RabbitMqOptions;
 use super::settle::Settler;
 use crate::shared::background::{pause, within};
 
-/// How long a new token waits for a batch that arrived after the expiry. A deleted binding stays missing meanwhile.
-const BATCH_PATIENCE: Duration = Duration::from_secs(2);
+/// How long the next batch waits for a token's replacement, so that a failing issuer does not stop the consumer.
+const MAX_PAUSE: Duration = Duration::from_secs(2);
 
 /// Replaces each expired token of `link`, and then calls `declare` to restore the bindings. When that fails, it returns
 /// the endpoint to reconnect to.
@@ -33,21 +34,23 @@ pub(super) async fn renew_tokens<F: Future<Output = Result<Channel>>>(
     loop {
         link.token_expiry().await;
         // A refused token closes the connection, which would return the current batch.
-        drop(settler.settling.lock().await);
+        let between_batches = settler.settling.lock().await;
         settler.awaits_token.store(true, Relaxed);
-        let renewed: Endpoint = wait_for_token(options, link).await;
-        let between_batches = within(BATCH_PATIENCE, settler.settling.lock()).await;
-        let update = async {
-            link.update_token(&renewed).await?;
-            drop(between_batches);
-            check_read_access(link, &settler.topology.queue).await?;
-            declare().await
+        let mut renewal = pin!(async {
+            let renewed: Endpoint = wait_for_token(options, link).await;
+            let update = update(link, &renewed, &settler.topology.queue, declare());
+            let updated = within(options.startup_timeout, update).await;
+            let silent = || Err(unavailable("the broker did not respond"));
+            (renewed, updated.unwrap_or_else(silent))
+        });
+        let prompt = within(MAX_PAUSE, &mut renewal).await;
+        drop(between_batches);
+        let (renewed, updated) = match prompt {
+            Some(outcome) => outcome,
+            None => renewal.await,
         };
-        let updated = within(options.startup_timeout, update).await;
         settler.awaits_token.store(false, Relaxed);
-        if let Err(error) =
-            updated.unwrap_or_else(|| Err(unavailable("the broker did not respond")))
-        {
+        if let Err(error) = updated {
             tracing::info!(transport = options.name, error = %Escaped(&error), "could not replace the consumer's token on its connection: reconnecting");
             return renewed;
         }
@@ -69,7 +72,23 @@ async fn wait_for_token(options: &RabbitMqOptions, link: &Link) -> Endpoint {
     }
 }
 
-/// Fails if the new token may not read `queue`, or if the broker has ignored that token.
+async fn update(
+    link: &Link,
+    renewed: &Endpoint,
+    queue: &ShortString,
+    declare: impl Future<Output = Result<Channel>>,
+) -> Result<()> {
+    link.update_token(renewed).await?;
+    check_read_access(link, queue).await?;
+    // The broker's caching authorization backend ignores a new token, and `declare` tolerates some rejections.
+    tokio::select! {
+        biased;
+        () = link.token_expiry() => Err(token_expired()),
+        declared = declare => declared.map(drop),
+    }
+}
+
+/// Fails if the new token may not read `queue`.
 ///
 /// The broker checks this permission only for a new subscription, which would take messages. So this request has an
 /// invalid argument, which the broker rejects after the check. The argument's value explains the error in the logs.

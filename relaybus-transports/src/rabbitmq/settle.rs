@@ -51,7 +51,7 @@ pub(super) struct Settler {
     /// The hash of the message that the consumer is retrying, and when storing it first failed. This survives
     /// reconnects, so that the broker's `consumer_timeout` cannot restart the `redelivery_max_age` period.
     pub(super) waiting: Mutex<Option<(u64, Timestamp)>>,
-    /// Locked while a batch is being settled.
+    /// The consumer locks this while it settles a batch, and the renewal of a token locks it between batches.
     pub(super) settling: tokio::sync::Mutex<()>,
     /// Whether the consumer's token expired before the current batch arrived, and has not been replaced yet.
     pub(super) awaits_token: AtomicBool,
@@ -62,11 +62,6 @@ pub(super) struct Settler {
 impl Settler {
     /// Stores, retries or dead-letters each message. Returns early only if the transport stops or the channel closes.
     pub(super) async fn settle(&self, channel: &Channel, held: Vec<Delivery>) -> lapin::Result<()> {
-        let _settling = self.settling.lock().await;
-        // The broker has requeued the messages of a closed channel. The consumer's next read returns the error.
-        if !channel.status().connected() {
-            return Ok(());
-        }
         if !self.options.keeps_order() || held.len() == 1 {
             return self.settle_together(channel, held).await;
         }

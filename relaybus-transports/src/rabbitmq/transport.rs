@@ -71,9 +71,10 @@ impl RabbitMqTransport {
     /// - The consumer reconnects instead if the URL has changed in more than the token, if the broker refuses or ignores
     ///   the token, or if a permission is missing. Like a restart, that returns the prefetched messages, and counts
     ///   toward their `delivery_limit`. For a cluster, return all nodes on each call.
-    /// - While `url` fails or returns the expired token, a consumer keeps receiving. It stays ready unless a bind to an
-    ///   `existing_exchange` has failed. It cannot restore a deleted binding, or copy a message to a retry queue or the dead-letter
-    ///   queue. An invalid message can then be dead-lettered without its reason, which only the log has.
+    /// - While `url` fails or returns the expired token, a consumer keeps receiving, after a pause of two seconds. It
+    ///   cannot restore a deleted binding, or copy a message to a retry queue or the dead-letter queue. An invalid
+    ///   message can then be dead-lettered without its reason, which only the log has. The transport stays ready until
+    ///   the broker rejects a send, a copy, or a bind to an `existing_exchange`.
     /// - If such a consumer can neither store nor dead-letter a message, it holds the message and those that it has
     ///   prefetched, regardless of `redelivery_max_age`.
     /// - A member of an ordered group leaves the queue instead, so that a standby can continue. Leaving returns the

@@ -6,7 +6,7 @@ use std::panic::AssertUnwindSafe;
 use std::process::{Command, Stdio};
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::SeqCst};
 use std::sync::{Arc, Mutex};
-use std::time::UNIX_EPOCH;
+use std::time::{Duration, Instant, UNIX_EPOCH};
 
 use base64::prelude::{BASE64_URL_SAFE_NO_PAD as BASE64, Engine};
 use futures_util::FutureExt;
@@ -57,7 +57,6 @@ async fn the_transport_continues_with_a_new_token() {
         new_tokens_return_no_messages(&issuer, true).boxed_local(),
         another_address_gets_a_new_connection(&issuer).boxed_local(),
         another_user_gets_a_new_connection(&issuer).boxed_local(),
-        a_new_token_waits_for_the_current_batch(&issuer).boxed_local(),
         a_token_that_may_not_read_ends_the_subscription(&issuer).boxed_local(),
         a_message_without_spare_returns_is_held(&issuer, false).boxed_local(),
         a_message_without_spare_returns_is_held(&issuer, true).boxed_local(),
@@ -129,10 +128,11 @@ async fn bindings_are_restored(issuer: &Issuer, is_existing: bool) {
 /// The broker closes the connection when it refuses a token, which would count toward the message's delivery limit.
 async fn a_held_message_is_not_requeued(issuer: &Issuer) {
     let (rig, heard) = issuer.rig();
-    let rig = rig.ordered();
-    backlog(rig.options(), 1).await;
+    let rig = rig.ordered_batches();
+    backlog(rig.options(), 3).await;
     heard.fail_always(true);
-    let redeclaring = |options: RabbitMqOptions, _: &str| options.redeclare_interval(SOON * 4);
+    let redeclaring =
+        |options: RabbitMqOptions, _: &str| options.redeclare_interval(SOON * 4).batch_size(1);
     let invalid = |[_, new]: &[String; 2]| Some(Ok(new.replace("service:", "service:x")));
     let transport = issuer
         .expired_with(&rig, &heard, redeclaring, invalid)
@@ -141,9 +141,14 @@ async fn a_held_message_is_not_requeued(issuer: &Issuer) {
         refusals(&rig).len() > 15
     })
     .await;
+    let recovered = Instant::now();
     heard.fail_always(false);
     heard.until(1).await;
     until("not ready", async || !transport.is_ready()).await;
+    // The next batch waits two seconds for the broker's answer. A busy machine can need longer.
+    if recovered.elapsed() < Duration::from_secs(2) {
+        assert_eq!(heard.ids(), ["e0"]);
+    }
 }
 
 /// A consumer that left would requeue the message, and could not store it until the issuer answers.
@@ -223,30 +228,6 @@ async fn another_user_gets_a_new_connection(issuer: &Issuer) {
     let renew = move |_: &[String; 2]| Some(Ok(url.clone()));
     let _transport = issuer.expired_with(&rig, &heard, redeclaring, renew).await;
     unbind(&rig).await;
-    send_as_guest(&rig).await;
-    heard.until(1).await;
-}
-
-/// The broker refuses this token, and closes the connection.
-async fn a_new_token_waits_for_the_current_batch(issuer: &Issuer) {
-    let (rig, heard) = issuer.rig();
-    let is_asked = Arc::new(AtomicBool::new(false));
-    let (asked, store) = (is_asked.clone(), heard.clone());
-    let renew = move |urls @ [_, new]: &[String; 2]| {
-        asked.store(true, SeqCst);
-        match store.failures_left() {
-            0 => Some(Ok(new.replace("service:", "service:x"))),
-            _ => down(urls),
-        }
-    };
-    let adjust = |options: RabbitMqOptions, _: &str| {
-        let options = options.redeclare_interval(SOON * 4);
-        options.store_backoff(SOON * 20, SOON * 20)
-    };
-    heard.fail_next(1);
-    let _transport = issuer.expired_with(&rig, &heard, adjust, renew).await;
-    is_asked.store(false, SeqCst);
-    until("the issuer is asked", async || is_asked.load(SeqCst)).await;
     send_as_guest(&rig).await;
     heard.until(1).await;
 }
