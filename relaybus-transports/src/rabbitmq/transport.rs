@@ -70,17 +70,18 @@ impl RabbitMqTransport {
     ///   read, for which the broker and the client each log an error about `x-priority`.
     /// - The consumer reconnects instead if the URL has changed in more than the token, if the broker refuses or ignores
     ///   the token, or if a permission is missing. Like a restart, that returns the prefetched messages, and counts
-    ///   toward their `delivery_limit`. For a cluster, return all nodes on each call.
+    ///   toward their `delivery_limit`. If `url` took over two seconds, a refused token also returns the current batch,
+    ///   whose duplicates the inbox drops. For a cluster, return all nodes on each call.
     /// - While `url` fails or returns the expired token, a consumer keeps receiving, after a pause of two seconds. It
     ///   cannot restore a deleted binding, or copy a message to a retry queue or the dead-letter queue. An invalid
     ///   message can then be dead-lettered without its reason, which only the log has. The transport stays ready until
     ///   the broker rejects a send, a copy, or a bind to an `existing_exchange`.
     /// - If such a consumer can neither store nor dead-letter a message, it holds the message and those that it has
     ///   prefetched, regardless of `redelivery_max_age`.
-    /// - A member of an ordered group leaves the queue instead, so that a standby can continue. Leaving returns the
-    ///   message, so the member stays if that would use more than half of the `delivery_limit`. On an `existing_queue`,
-    ///   it stays if the message was ever returned. With `ordered_batches`, up to 500 messages that were returned twice
-    ///   are later stored one at a time.
+    /// - A member of an ordered group leaves the queue instead and is not ready, so that a standby can continue. Leaving
+    ///   returns the message, so the member stays if that would use more than half of the `delivery_limit`. On an
+    ///   `existing_queue`, it stays if the message was ever returned. With `ordered_batches`, up to 500 messages that
+    ///   were returned twice are later stored one at a time.
     /// - With a fixed URL or `reconnect(false)`, the connection stays, and sends keep failing.
     /// - A consumer always settles the batch that it had when it noticed the expiry, which can take one
     ///   `redeclare_interval`. While it holds a message during a database outage, it therefore cannot restore a deleted
