@@ -215,10 +215,16 @@ impl Subscription {
         let (client, access) = (consumer.clone(), self.status.borrow().access.clone());
         let config: ClientConfig = self.config.clone();
         let sought = on_a_thread(move || {
-            ends.map_or(Ok(()), |ends| {
-                offsets::skip_history(&client, &ends, &access)
-            })?;
-            partitions.map_or(Ok(()), |own| offsets::seek_committed(&client, config, own))
+            let seek = || match &partitions {
+                Some(own) => offsets::seek_committed(&client, config.clone(), own.clone()),
+                None => Ok(()),
+            };
+            if let Some(ends) = ends {
+                offsets::skip_history(&client, &ends, &access)?;
+                // The client may undo this first seek. See `offsets.rs`.
+                seek()?;
+            }
+            seek()
         });
         match sought.await {
             Ok(Ok(())) => {

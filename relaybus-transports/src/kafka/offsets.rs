@@ -4,6 +4,9 @@
 //!
 //! - *A partition has no valid offset,* because it is new or retention has passed the offset. The client then always
 //!   starts at the beginning. `from_beginning(false)` only commits the end offsets of topics that are new to the group.
+//! - *The client is looking up that beginning during the seek to those end offsets.* It discards the response, repeats
+//!   the lookup 500 ms later, and moves to the beginning after all. A second seek cancels that retry. It comes after the
+//!   discarded response, because [`seek_committed`] first queries the same leader, which responds in order.
 //! - *The log was truncated below the committed offset and has grown again,* as after an unclean leader election.
 //!   Offsets are committed with their leader epoch. The client checks that epoch on a seek but not on an assignment, so
 //!   each assigned partition gets a seek, and its records are dropped until then.

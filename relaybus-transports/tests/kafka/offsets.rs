@@ -3,10 +3,12 @@
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use futures_util::future::join_all;
 use rdkafka::admin::{AdminClient, AdminOptions, NewPartitions};
 use rdkafka::client::DefaultClientContext;
 use rdkafka::consumer::{BaseConsumer, CommitMode, Consumer};
 use rdkafka::message::{Header, OwnedHeaders};
+use rdkafka::mocking::MockCluster;
 use rdkafka::producer::{FutureProducer, FutureRecord, Producer};
 use rdkafka::{Offset, TopicPartitionList};
 use relaybus::codec::{JsonEnvelope, body};
@@ -83,6 +85,28 @@ async fn a_group_that_starts_at_the_end_skips_records_only_on_its_first_start() 
     heard.until(2).await;
     assert_eq!(heard.ids(), ["while stopped", "in the new partition"]);
     transport.close().await.unwrap();
+}
+
+/// At these round-trip times, the seek to the end coincides with the client's own lookup of the beginning, which it
+/// sends 100 ms after it has found no offset. A mock cluster provides them.
+#[tokio::test]
+async fn a_group_that_starts_at_the_end_skips_the_history_of_a_distant_broker() {
+    let start = async |round_trip: Duration| {
+        let broker = MockCluster::new(1).unwrap();
+        broker.create_topic("orders", 1, 1).unwrap();
+        broker.broker_round_trip_time(1, round_trip).unwrap();
+        let cluster = Cluster(broker.bootstrap_servers());
+        let note = |id| record("orders", 0, id, "note.v1", b"1");
+        cluster.put(note("history")).await;
+        let options = cluster.member("g").from_beginning(false);
+        let (transport, heard) = listening(options, "orders").await;
+        cluster.put(note("later")).await;
+        heard.until(1).await;
+        transport.close().await.unwrap();
+        heard.ids()
+    };
+    let round_trips = [35, 40, 45].map(Duration::from_millis);
+    assert_eq!(join_all(round_trips.map(start)).await, [["later"]; 3]);
 }
 
 /// The client retries a commit that was rejected because its topic is gone, and the retry can reach the new topic.
