@@ -215,16 +215,16 @@ impl Subscription {
         let (client, access) = (consumer.clone(), self.status.borrow().access.clone());
         let config: ClientConfig = self.config.clone();
         let sought = on_a_thread(move || {
-            let seek = || match &partitions {
-                Some(own) => offsets::seek_committed(&client, config.clone(), own.clone()),
-                None => Ok(()),
-            };
-            if let Some(ends) = ends {
-                offsets::skip_history(&client, &ends, &access)?;
-                // The client may undo this first seek. See `offsets.rs`.
-                seek()?;
+            if let Some(ends) = &ends {
+                offsets::skip_history(&client, ends, &access)?;
             }
-            seek()
+            if let Some(own) = partitions {
+                let starts = offsets::seek_committed(&client, config, own)?;
+                if ends.is_some() {
+                    client.context().keep_starts(&starts);
+                }
+            }
+            Ok(())
         });
         match sought.await {
             Ok(Ok(())) => {
@@ -304,6 +304,7 @@ impl Subscription {
                 () = pause(if is_sought { MARK_INTERVAL } else { RETRY_INTERVAL }) => Vec::new(),
             };
             let (mut records, failure) = up_to_a_failure(polled);
+            consumer.context().check_starts(&records);
             records.retain(|record| {
                 !consumer
                     .context()

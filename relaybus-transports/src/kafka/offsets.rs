@@ -4,9 +4,8 @@
 //!
 //! - *A partition has no valid offset,* because it is new or retention has passed the offset. The client then always
 //!   starts at the beginning. `from_beginning(false)` only commits the end offsets of topics that are new to the group.
-//! - *The client is looking up that beginning during the seek to those end offsets.* It discards the response, repeats
-//!   the lookup 500 ms later, and moves to the beginning after all. A second seek cancels that retry. It comes after the
-//!   discarded response, because [`seek_committed`] first queries the same leader, which responds in order.
+//! - *The client is looking up that beginning during the seek to those end offsets.* It repeats the lookup, and moves to
+//!   the beginning after all. A record from before the seek's offset reveals this, and its partition gets one more seek.
 //! - *The log was truncated below the committed offset and has grown again,* as after an unclean leader election.
 //!   Offsets are committed with their leader epoch. The client checks that epoch on a seek but not on an assignment, so
 //!   each assigned partition gets a seek, and its records are dropped until then.
@@ -92,12 +91,13 @@ fn of_new_topics(
     Ok(new)
 }
 
-/// Moves the partitions to their committed offsets. It blocks, and fails until the client has begun to fetch them.
+/// Moves the partitions to their committed offsets, and returns those. It blocks, and fails until the client has begun
+/// to fetch them.
 pub(super) fn seek_committed(
     consumer: &StreamConsumer<Member>,
     mut config: ClientConfig,
     partitions: TopicPartitionList,
-) -> KafkaResult<()> {
+) -> KafkaResult<TopicPartitionList> {
     let starts: TopicPartitionList = checked(consumer.committed_offsets(partitions, ANSWER_TIME)?)?;
     // Only log a failure of this check, so that one unreachable broker does not block every partition.
     let mut invalid: TopicPartitionList = beyond_end(consumer, &starts)
@@ -122,7 +122,7 @@ pub(super) fn seek_committed(
             start.set_offset(Offset::Beginning)?;
         }
     }
-    checked(consumer.seek_partitions(starts, ANSWER_TIME)?).map(drop)
+    checked(consumer.seek_partitions(starts, ANSWER_TIME)?)
 }
 
 /// Replaces an invalid offset with 0. It blocks.

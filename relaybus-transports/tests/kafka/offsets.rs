@@ -91,7 +91,7 @@ async fn a_group_that_starts_at_the_end_skips_records_only_on_its_first_start() 
 /// sends 100 ms after it has found no offset. A mock cluster provides them.
 #[tokio::test]
 async fn a_group_that_starts_at_the_end_skips_the_history_of_a_distant_broker() {
-    let start = async |round_trip: Duration| {
+    let start = async |round_trip: Duration, fetch_wait: &str| {
         let broker = MockCluster::new(1).unwrap();
         broker.create_topic("orders", 1, 1).unwrap();
         broker.broker_round_trip_time(1, round_trip).unwrap();
@@ -99,14 +99,19 @@ async fn a_group_that_starts_at_the_end_skips_the_history_of_a_distant_broker() 
         let note = |id| record("orders", 0, id, "note.v1", b"1");
         cluster.put(note("history")).await;
         let options = cluster.member("g").from_beginning(false);
+        let options = options.consumer_set("fetch.wait.max.ms", fetch_wait);
         let (transport, heard) = listening(options, "orders").await;
-        cluster.put(note("later")).await;
-        heard.until(1).await;
+        // A fetch that was sent before the client went back can still bring the first of these records.
+        for id in ["later", "last"] {
+            cluster.put(note(id)).await;
+            until(id, || heard.ids().iter().any(|one| one == id)).await;
+        }
         transport.close().await.unwrap();
-        heard.ids()
+        assert!(!heard.ids().contains(&"history".to_owned()));
     };
     let round_trips = [35, 40, 45].map(Duration::from_millis);
-    assert_eq!(join_all(round_trips.map(start)).await, [["later"]; 3]);
+    let starts = round_trips.map(|time| ["50", "500"].map(|fetch_wait| start(time, fetch_wait)));
+    join_all(starts.into_iter().flatten()).await;
 }
 
 /// The client retries a commit that was rejected because its topic is gone, and the retry can reach the new topic.
