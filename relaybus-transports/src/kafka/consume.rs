@@ -215,16 +215,10 @@ impl Subscription {
         let (client, access) = (consumer.clone(), self.status.borrow().access.clone());
         let config: ClientConfig = self.config.clone();
         let sought = on_a_thread(move || {
-            if let Some(ends) = &ends {
-                offsets::skip_history(&client, ends, &access)?;
-            }
-            if let Some(own) = partitions {
-                let starts = offsets::seek_committed(&client, config, own)?;
-                if ends.is_some() {
-                    client.context().keep_starts(&starts);
-                }
-            }
-            Ok(())
+            ends.map_or(Ok(()), |ends| {
+                offsets::skip_history(&client, &ends, &access)
+            })?;
+            partitions.map_or(Ok(()), |own| offsets::seek_committed(&client, config, own))
         });
         match sought.await {
             Ok(Ok(())) => {
@@ -304,7 +298,6 @@ impl Subscription {
                 () = pause(if is_sought { MARK_INTERVAL } else { RETRY_INTERVAL }) => Vec::new(),
             };
             let (mut records, failure) = up_to_a_failure(polled);
-            consumer.context().check_starts(&records);
             records.retain(|record| {
                 !consumer
                     .context()

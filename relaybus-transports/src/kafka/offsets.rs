@@ -4,8 +4,8 @@
 //!
 //! - *A partition has no valid offset,* because it is new or retention has passed the offset. The client then always
 //!   starts at the beginning. `from_beginning(false)` only commits the end offsets of topics that are new to the group.
-//! - *The client is looking up that beginning during the seek to those end offsets.* It repeats the lookup, and moves to
-//!   the beginning after all. A record from before the seek's offset reveals this, and its partition gets one more seek.
+//! - *The client looks up that beginning during the seek to those end offsets.* It would repeat the lookup and undo the
+//!   seek, so the seek waits until the lookup is sent. Its own query to the same leader is then answered after it.
 //! - *The log was truncated below the committed offset and has grown again,* as after an unclean leader election.
 //!   Offsets are committed with their leader epoch. The client checks that epoch on a seek but not on an assignment, so
 //!   each assigned partition gets a seek, and its records are dropped until then.
@@ -15,6 +15,8 @@
 //! - *Such an offset has no label of this cluster,* because a release up to 0.4.0 committed it or the broker has no topic
 //!   ids. The epoch check would take the new topic for a truncated log and continue at its end. A partition that ends
 //!   before its offset is therefore reset too. A new log that has already reached the offset goes unnoticed.
+
+use std::time::Duration;
 
 use rdkafka::consumer::{BaseConsumer, CommitMode, Consumer, ConsumerContext, StreamConsumer};
 use rdkafka::error::{KafkaError, KafkaResult, RDKafkaErrorCode as Code};
@@ -26,6 +28,9 @@ use relaybus::__private::Escaped;
 use super::permissions::Access;
 use super::producer::ANSWER_TIME;
 use super::rebalance::Member;
+
+/// How long librdkafka waits before it looks up the beginning of a partition in which it has found no offset.
+const LOOKUP_DELAY: Duration = Duration::from_millis(100);
 
 /// Returns the end offsets of the topics that exist. It may omit a topic in which the group has an offset. It blocks.
 pub(super) fn ends(
@@ -67,9 +72,12 @@ pub(super) fn skip_history(
     }
     match consumer.commit(&starts, CommitMode::Sync) {
         // The topic was deleted. A retry would commit its end offsets to a new topic of the same name.
-        Err(KafkaError::ConsumerCommit(Code::UnknownTopicOrPartition)) => Ok(()),
-        committed => committed,
+        Err(KafkaError::ConsumerCommit(Code::UnknownTopicOrPartition)) => {}
+        committed => committed?,
     }
+    #[allow(clippy::disallowed_methods, reason = "this call has its own thread")]
+    std::thread::sleep(LOOKUP_DELAY);
+    Ok(())
 }
 
 /// Returns the entries of the readable topics in which the group has no offset at all. It blocks.
@@ -91,13 +99,12 @@ fn of_new_topics(
     Ok(new)
 }
 
-/// Moves the partitions to their committed offsets, and returns those. It blocks, and fails until the client has begun
-/// to fetch them.
+/// Moves the partitions to their committed offsets. It blocks, and fails until the client has begun to fetch them.
 pub(super) fn seek_committed(
     consumer: &StreamConsumer<Member>,
     mut config: ClientConfig,
     partitions: TopicPartitionList,
-) -> KafkaResult<TopicPartitionList> {
+) -> KafkaResult<()> {
     let starts: TopicPartitionList = checked(consumer.committed_offsets(partitions, ANSWER_TIME)?)?;
     // Only log a failure of this check, so that one unreachable broker does not block every partition.
     let mut invalid: TopicPartitionList = beyond_end(consumer, &starts)
@@ -122,7 +129,7 @@ pub(super) fn seek_committed(
             start.set_offset(Offset::Beginning)?;
         }
     }
-    checked(consumer.seek_partitions(starts, ANSWER_TIME)?)
+    checked(consumer.seek_partitions(starts, ANSWER_TIME)?).map(drop)
 }
 
 /// Replaces an invalid offset with 0. It blocks.

@@ -4,7 +4,6 @@
 //! deferred until that batch is stored. Releasing a partition commits its offset, so the next owner starts after the
 //! batch. A paused partition is released without waiting for its invalid records.
 
-use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Mutex;
 use std::time::Duration;
@@ -15,9 +14,8 @@ use rdkafka::consumer::{
     BaseConsumer, Consumer, ConsumerContext, RebalanceProtocol, StreamConsumer,
 };
 use rdkafka::error::{KafkaError, KafkaResult, RDKafkaErrorCode as Code};
-use rdkafka::message::BorrowedMessage;
 use rdkafka::types::RDKafkaRespErr;
-use rdkafka::{ClientConfig, ClientContext, Message as _, Offset, Statistics, TopicPartitionList};
+use rdkafka::{ClientConfig, ClientContext, Statistics, TopicPartitionList};
 use relaybus::__private::Escaped;
 use relaybus::clock::{Clock, SystemClock};
 use tokio::sync::watch;
@@ -143,8 +141,6 @@ pub(super) struct Member {
     paused: Mutex<BTreeMap<Partition, (AbortHandle, i64)>>,
     /// The assigned partitions that the consumer must still seek to their committed offsets. See `offsets.rs`.
     unsought: Mutex<BTreeSet<Partition>>,
-    /// With `from_beginning(false)`, the offsets of the first seek by topic and partition. The client may undo that seek.
-    starts: Mutex<BTreeMap<String, BTreeMap<i32, i64>>>,
 }
 
 impl Member {
@@ -162,7 +158,6 @@ impl Member {
             put_off: Mutex::default(),
             paused: Mutex::default(),
             unsought: Mutex::default(),
-            starts: Mutex::default(),
         }
     }
 
@@ -222,31 +217,6 @@ impl Member {
         });
     }
 
-    pub(super) fn keep_starts(&self, sought: &TopicPartitionList) {
-        let mut starts = lock(&self.starts);
-        for one in sought.elements() {
-            if let Offset::Offset(offset) = one.offset() {
-                let of_topic = starts.entry(one.topic().to_owned()).or_default();
-                of_topic.insert(one.partition(), offset);
-            }
-        }
-    }
-
-    /// Requests a seek for each partition that has gone back before its start. A partition gets only one such seek,
-    /// because after a truncation the client is right to go back.
-    pub(super) fn check_starts(&self, records: &[BorrowedMessage<'_>]) {
-        let mut starts = lock(&self.starts);
-        for record in records {
-            if let Some(of_topic) = starts.get_mut(record.topic())
-                && let Entry::Occupied(start) = of_topic.entry(record.partition())
-                && record.offset() < *start.get()
-            {
-                start.remove();
-                lock(&self.unsought).insert(Partition::new(record.topic(), record.partition()));
-            }
-        }
-    }
-
     /// Reports a seek that has kept failing for `patience`. The first attempts usually fail.
     pub(super) fn seek_failed(&self, error: &KafkaError, patience: Duration) {
         let now: Duration = SystemClock::default().monotonic();
@@ -302,9 +272,6 @@ impl Member {
             let partition = Partition::new(one.topic(), one.partition());
             self.resume(consumer, &partition);
             lock(&self.unsought).remove(&partition);
-            if let Some(of_topic) = lock(&self.starts).get_mut(one.topic()) {
-                of_topic.remove(&one.partition());
-            }
         }
         let is_seeking: bool = !lock(&self.unsought).is_empty();
         self.report(|status| (status.is_seeking, status.seek_failure) = (is_seeking, None));

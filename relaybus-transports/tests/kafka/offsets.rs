@@ -101,13 +101,13 @@ async fn a_group_that_starts_at_the_end_skips_the_history_of_a_distant_broker() 
         let options = cluster.member("g").from_beginning(false);
         let options = options.consumer_set("fetch.wait.max.ms", fetch_wait);
         let (transport, heard) = listening(options, "orders").await;
-        // A fetch that was sent before the client went back can still bring the first of these records.
+        // A fetch that was sent before the client goes back can still bring the first of these records.
         for id in ["later", "last"] {
             cluster.put(note(id)).await;
             until(id, || heard.ids().iter().any(|one| one == id)).await;
         }
         transport.close().await.unwrap();
-        assert!(!heard.ids().contains(&"history".to_owned()));
+        assert_eq!(heard.ids(), ["later", "last"]);
     };
     let round_trips = [35, 40, 45].map(Duration::from_millis);
     let starts = round_trips.map(|time| ["50", "500"].map(|fetch_wait| start(time, fetch_wait)));
