@@ -47,7 +47,6 @@ usage: cargo xtask <command>
   release [parts]             the release gate, which has the slow checks: all parts, or the named ones
   release --since <commit>    the parts that the changes since that commit can break
   release --list [arguments]  prints the selected parts without running them
-  compatibility               the same as release
   tidy                        checks the conventions that clippy cannot
   fuzz <seconds>              the decoders under libFuzzer
   new-user                    checks the README's program with the newest dependencies, and the code that a service generates
@@ -66,7 +65,7 @@ fn main() -> ExitCode {
         ["test", "--remaining"] => test_command::run(test_command::Extent::Remaining),
         ["test", "--embedded"] => test_command::run(test_command::Extent::Embedded),
         ["check"] => checks::run(),
-        ["release" | "compatibility", rest @ ..] => release::run(rest),
+        ["release", rest @ ..] => release::run(rest),
         ["tidy"] => tidy::run(),
         ["fuzz", seconds] => fuzz::run(seconds),
         ["new-user"] => new_user::run(),

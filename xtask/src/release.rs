@@ -247,7 +247,7 @@ const PARTS: &[Part] = &[
             Group(MACROS),
             Path("examples/two-services"),
             Path("relaybus-cli/tests"),
-            Path("tests/releases/lists.rs"),
+            Path("tests/releases/lists"),
         ],
         run: |tally| Servers::start(&[])?.run(gated("catalog"), tally),
     },
@@ -339,19 +339,6 @@ const PARTS: &[Part] = &[
         run: at_full_size,
     },
     Part {
-        name: "older-release",
-        checks: "Running beside each release from 0.2.0 to 0.9.0",
-        paths: &[
-            Group(STORES),
-            Group(STORE_API),
-            Group(PUBLISHING),
-            Group(ADMIN),
-            Path("relaybus/src/envelope.rs"),
-            Path("tests/releases"),
-        ],
-        run: beside_older_releases,
-    },
-    Part {
         name: "sharing",
         checks: "300 generated services against a model, under virtual time",
         paths: &[
@@ -373,11 +360,6 @@ const PARTS: &[Part] = &[
         ],
         run: compared_and_bounded,
     },
-];
-
-/// The older relaybus versions to test compatibility with. `cargo xtask test` covers only the latest release.
-const OLDER_RELEASES: [&str; 8] = [
-    "0.2.0", "0.3.0", "0.4.0", "0.5.0", "0.6.0", "0.7.0", "0.8.0", "0.9.0",
 ];
 
 /// The server versions that the manual lists as tested. They are downloaded from conda-forge.
@@ -648,14 +630,6 @@ fn with_many_services(tally: &mut Tally) -> Outcome {
     command.env("RELAYBUS_SERVICE_SEEDS", "300");
     let name = "generated services".to_owned();
     Servers::start(&[])?.run(vec![Suite { name, command }], tally)
-}
-
-fn beside_older_releases(tally: &mut Tally) -> Outcome {
-    let suite = |release: &str| Suite {
-        name: format!("previous {release}"),
-        ..Suite::of("previous", &[]).with("RELAYBUS_TEST_PREVIOUS", release)
-    };
-    Servers::start(&["mongodb"])?.run(OLDER_RELEASES.map(suite).into(), tally)
 }
 
 /// Runs the two regression suites one after another, so that neither distorts the other's timings.

@@ -1,8 +1,8 @@
 //! The commands, flags and JSON fields of earlier releases still exist.
 
-#[path = "../../../tests/releases/limits.rs"]
+#[path = "../../../tests/releases/lists/limits.rs"]
 mod limits;
-#[path = "../../../tests/releases/lists.rs"]
+#[path = "../../../tests/releases/lists/mod.rs"]
 mod lists;
 
 use std::path::Path;
@@ -52,7 +52,7 @@ fn every_released_command_and_flag_is_accepted() {
     ] {
         assert_eq!(parse(unknown).status.code(), Some(2), "{unknown}");
     }
-    for entry in lists::of_each_release("cli.txt").iter().flatten() {
+    for entry in lists::read("cli.txt") {
         let output = parse(&entry.request);
         let error = String::from_utf8_lossy(&output.stderr);
         assert!(output.status.success(), "{}\n{error}", entry.request);
@@ -62,7 +62,7 @@ fn every_released_command_and_flag_is_accepted() {
 #[test]
 fn the_lint_keeps_the_json_fields_of_earlier_releases() {
     let package = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/fixtures/shop");
-    for entry in lists::of_each_release("cli-lint-json.txt").iter().flatten() {
+    for entry in lists::read("cli-lint-json.txt") {
         let output = relaybus(entry.request.split(' '))
             .current_dir(&package)
             .output()
@@ -75,41 +75,33 @@ fn the_lint_keeps_the_json_fields_of_earlier_releases() {
 
 #[test]
 fn store_commands_keep_the_json_fields_of_earlier_releases() {
-    for list in lists::of_each_release("cli-store-json.txt") {
-        check_on(&Evening::on_sqlite(), &list);
-    }
+    check_on(&Evening::on_sqlite(), "cli-store-json.txt");
 }
 
 #[test]
 fn json_output_for_optional_features_keeps_the_fields_of_earlier_releases() {
-    for list in lists::of_each_release("cli-features-json.txt") {
-        let evening: Evening = Evening::on_sqlite();
-        let file = evening.folder.path().join("orders.db");
-        evening.runtime.block_on(use_features(&file)).unwrap();
-        check_on(&evening, &list);
-    }
+    let evening: Evening = Evening::on_sqlite();
+    let file = evening.folder.path().join("orders.db");
+    evening.runtime.block_on(use_features(&file)).unwrap();
+    check_on(&evening, "cli-features-json.txt");
 }
 
 #[test]
 fn json_output_for_limits_and_schedules_keeps_the_fields_of_earlier_releases() {
-    for list in lists::of_each_release("cli-limits-json.txt") {
-        let evening: Evening = Evening::on_sqlite();
-        let file = evening.folder.path().join("orders.db");
-        let start = async { limits::start_worker(SqliteStore::open(file).await?).await };
-        let worker = evening.runtime.block_on(start).unwrap();
-        check_on(&evening, &list);
-        evening.runtime.block_on(worker.stop()).unwrap();
-    }
+    let evening: Evening = Evening::on_sqlite();
+    let file = evening.folder.path().join("orders.db");
+    let start = async { limits::start_worker(SqliteStore::open(file).await?).await };
+    let worker = evening.runtime.block_on(start).unwrap();
+    check_on(&evening, "cli-limits-json.txt");
+    evening.runtime.block_on(worker.stop()).unwrap();
 }
 
 #[test]
 fn json_output_for_timers_keeps_the_fields_of_earlier_releases() {
-    for list in lists::of_each_release("cli-timers-json.txt") {
-        let evening = Evening::on_sqlite();
-        let file = evening.folder.path().join("orders.db");
-        evening.runtime.block_on(set_timer(&file)).unwrap();
-        check_on(&evening, &list);
-    }
+    let evening = Evening::on_sqlite();
+    let file = evening.folder.path().join("orders.db");
+    evening.runtime.block_on(set_timer(&file)).unwrap();
+    check_on(&evening, "cli-timers-json.txt");
 }
 
 async fn set_timer(file: &Path) -> Result {
@@ -148,8 +140,8 @@ async fn use_features(file: &Path) -> Result {
     Ok(())
 }
 
-fn check_on(evening: &Evening, list: &[lists::Entry]) {
-    for entry in list {
+fn check_on(evening: &Evening, list: &str) {
+    for entry in lists::read(list) {
         let check = || {
             let mut command = evening.command(env!("CARGO_BIN_EXE_relaybus"));
             let output = command.args(entry.request.split(' ')).output().unwrap();

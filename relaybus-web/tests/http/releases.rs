@@ -1,8 +1,8 @@
 //! The routes and JSON fields of earlier releases still exist.
 
-#[path = "../../../tests/releases/limits.rs"]
+#[path = "../../../tests/releases/lists/limits.rs"]
 mod limits;
-#[path = "../../../tests/releases/lists.rs"]
+#[path = "../../../tests/releases/lists/mod.rs"]
 mod lists;
 
 use std::time::Duration;
@@ -25,39 +25,31 @@ struct Booked {}
 
 #[tokio::test]
 async fn http_endpoints_keep_the_status_codes_and_fields_of_earlier_releases() {
-    for list in lists::of_each_release("routes.txt") {
-        check_on(bus().await, list).await;
-    }
+    check_on(bus().await, "routes.txt").await;
 }
 
 #[tokio::test]
 async fn responses_about_optional_features_keep_the_fields_of_earlier_releases() {
-    for list in lists::of_each_release("routes-features.txt") {
-        let bus: RelayBus<MemoryStore> = bus().await;
-        use_features(bus.store().clone()).await.unwrap();
-        check_on(bus, list).await;
-    }
+    let bus: RelayBus<MemoryStore> = bus().await;
+    use_features(bus.store().clone()).await.unwrap();
+    check_on(bus, "routes-features.txt").await;
 }
 
 #[tokio::test]
 async fn responses_about_limits_and_schedules_keep_the_fields_of_earlier_releases() {
-    for list in lists::of_each_release("routes-limits.txt") {
-        let bus: RelayBus<MemoryStore> = bus().await;
-        let worker = limits::start_worker(bus.store().clone()).await.unwrap();
-        check_on(bus, list).await;
-        worker.stop().await.unwrap();
-    }
+    let bus: RelayBus<MemoryStore> = bus().await;
+    let worker = limits::start_worker(bus.store().clone()).await.unwrap();
+    check_on(bus, "routes-limits.txt").await;
+    worker.stop().await.unwrap();
 }
 
 #[tokio::test]
 async fn responses_about_timers_keep_the_fields_of_earlier_releases() {
-    for list in lists::of_each_release("routes-timers.txt") {
-        let store = MemoryStore::new().timers(true);
-        let bus = RelayBus::builder(store).build().unwrap();
-        let publish = bus.publish_detached(Booked {}).delay("1d");
-        publish.timer("trial:7").await.unwrap();
-        check_on(bus, list).await;
-    }
+    let store = MemoryStore::new().timers(true);
+    let bus = RelayBus::builder(store).build().unwrap();
+    let publish = bus.publish_detached(Booked {}).delay("1d");
+    publish.timer("trial:7").await.unwrap();
+    check_on(bus, "routes-timers.txt").await;
 }
 
 /// Creates durable subscriptions, a rate limit and a parked key in `store`.
@@ -84,7 +76,7 @@ async fn use_features(store: MemoryStore) -> Result {
     Ok(())
 }
 
-async fn check_on(bus: RelayBus<MemoryStore>, list: Vec<lists::Entry>) {
+async fn check_on(bus: RelayBus<MemoryStore>, list: &str) {
     bus.start().await.unwrap();
     let router = dashboard(bus.admin()).probes(&bus).router();
     #[cfg(feature = "prometheus")]
@@ -92,7 +84,7 @@ async fn check_on(bus: RelayBus<MemoryStore>, list: Vec<lists::Entry>) {
     assert_eq!(ask(&router, "/no-such-route", &[TOKEN], "").await.0, 404);
 
     let (mut plan, mut failures) = (String::new(), Vec::new());
-    for entry in list {
+    for entry in lists::read(list) {
         let mut words = entry.request.splitn(3, ' ');
         let (expected, path) = (words.next().unwrap(), words.next().unwrap());
         if path == "/metrics" && !cfg!(feature = "prometheus") {

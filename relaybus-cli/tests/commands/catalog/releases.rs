@@ -1,6 +1,6 @@
 //! The JSON fields that `catalog` printed in earlier releases still exist.
 
-#[path = "../../../../tests/releases/lists.rs"]
+#[path = "../../../../tests/releases/lists/mod.rs"]
 mod lists;
 
 use super::Schemas;
@@ -9,10 +9,7 @@ use super::Schemas;
 fn the_catalog_check_keeps_the_json_fields_of_earlier_releases() {
     let schemas = Schemas::committed("releases");
     schemas.make_older();
-    for entry in lists::of_each_release("cli-catalog-json.txt")
-        .iter()
-        .flatten()
-    {
+    for entry in lists::read("cli-catalog-json.txt") {
         let arguments: Vec<&str> = entry.request.split(' ').skip(1).collect();
         entry.check_fields(&schemas.run(&arguments).stdout).unwrap();
     }

@@ -1,11 +1,8 @@
 //! What the current code must do with the data of the opt-in features, on any store.
 //!
-//! From release 0.3.0 on, a dump has a second store for that data. `data/features.rs` of the
-//! release shows how the data came about.
+//! From release 0.3.0 on, a dump has a second store for that data. `programs/features.rs` writes it.
 
-#[allow(clippy::all, reason = "frozen code cannot follow new lints")]
-#[rustfmt::skip]
-#[path = "../../0.3.0/data/vocabulary.rs"]
+#[path = "../../programs/vocabulary.rs"]
 pub(crate) mod vocabulary;
 
 use std::collections::BTreeMap;

@@ -1,6 +1,6 @@
 //! Catalog snapshots in format 1, which release 0.1.0 wrote, can still be compared.
 
-#[path = "../../0.1.0/data/catalog.rs"]
+#[path = "../../programs/catalog.rs"]
 mod original;
 
 use relaybus::catalog::schema::CatalogSnapshot;

@@ -1,6 +1,6 @@
 //! The pending timers of an earlier release are listed, fire once, and can be moved and cancelled.
 //!
-//! The timers are in each dump's store for opt-in features. `0.6.0/timers.rs` created them.
+//! The timers are in each dump's store for opt-in features. `programs/timers.rs` created them.
 
 use std::sync::mpsc::{Receiver, channel};
 

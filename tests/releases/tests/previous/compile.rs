@@ -27,7 +27,7 @@ const NOT_NEEDED: [&str; 6] = [
     "sqlx_postgres_0_8",
 ];
 
-/// The features that the archived crates are compiled with. Each release ignores those that it does not have.
+/// The features that the archived crates are compiled with.
 const FEATURES: [&str; 5] = ["cron", "sqlite", "postgres", "mongodb", "mongodb-any-bson"];
 
 /// Compiled libraries by crate name.
@@ -92,14 +92,12 @@ pub(crate) fn program(release: &str, source: &str) -> PathBuf {
     compiler.out.join(name).with_extension(EXE_EXTENSION)
 }
 
-/// The program, and the modules in the folder `data` beside it.
+/// The program, and the files beside it, which may be its modules.
 fn source_files(source: &Path) -> BTreeSet<PathBuf> {
-    fs::read_dir(source.with_file_name("data"))
-        .into_iter()
-        .flatten()
+    fs::read_dir(source.parent().unwrap())
+        .unwrap()
         .map(|entry| entry.unwrap().path())
         .filter(|file| file.extension().is_some_and(|extension| extension == "rs"))
-        .chain([source.to_owned()])
         .collect()
 }
 

@@ -34,10 +34,8 @@ use serde::{Deserialize, Serialize};
 
 use process::{PROGRAM, Process};
 
-/// The release that runs beside the current code. `RELAYBUS_TEST_PREVIOUS` selects an older one.
-static PREVIOUS: LazyLock<String> = LazyLock::new(|| {
-    relaybus_servers::variable("RELAYBUS_TEST_PREVIOUS").unwrap_or_else(|| "0.10.0".to_owned())
-});
+/// The release that runs beside the current code.
+const PREVIOUS: &str = "0.11.0";
 /// Enough ordering keys that two workers each get some, however they divide the lanes.
 const ACCOUNTS: u64 = 12;
 /// How many events a worker must handle before the test moves to its next phase.

@@ -11,23 +11,8 @@ use relaybus_servers::ChildProcess;
 use crate::{PREVIOUS, compile};
 
 /// The test program, compiled once against the previous release.
-pub(crate) static PROGRAM: LazyLock<PathBuf> = LazyLock::new(|| build("program.rs").unwrap());
-
-/// Compiles `file` against the previous release. If that release's folder lacks the file, an earlier release's is used.
-pub(crate) fn build(file: &str) -> Option<PathBuf> {
-    let package = Path::new(env!("CARGO_MANIFEST_DIR"));
-    let version = |name: &str| -> Option<Vec<u32>> {
-        name.split('.').map(|part| part.parse().ok()).collect()
-    };
-    let release = package
-        .read_dir()
-        .unwrap()
-        .map(|entry| entry.unwrap().file_name().into_string().unwrap())
-        .filter(|name| version(name).is_some() && version(name) <= version(&PREVIOUS))
-        .filter(|name| package.join(name).join(file).exists())
-        .max_by_key(|name| version(name))?;
-    Some(compile::program(&PREVIOUS, &format!("{release}/{file}")))
-}
+pub(crate) static PROGRAM: LazyLock<PathBuf> =
+    LazyLock::new(|| compile::program(PREVIOUS, "programs/program.rs"));
 
 /// The process is killed when this value is dropped.
 pub(crate) struct Process {
@@ -61,7 +46,7 @@ impl Process {
     /// Returns how often the process has printed `line`, and fails if the process has exited.
     pub(crate) fn count(&mut self, line: &str) -> u64 {
         let status = self.child.try_wait().unwrap();
-        assert_eq!(status, None, "release {} exited with an error", *PREVIOUS);
+        assert_eq!(status, None, "release {PREVIOUS} exited with an error");
         self.printed.lock().unwrap().get(line).copied().unwrap_or(0)
     }
 

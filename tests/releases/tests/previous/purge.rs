@@ -1,6 +1,6 @@
 //! `purge <store>` deletes completed events of any age. A release's own program purges only after its retention interval.
 //!
-//! This file is compiled against the previous release, so it may use only the API of release 0.2.0.
+//! This file is compiled against the previous release as well as the tree.
 
 use relaybus::BoxError;
 use relaybus::store::{EventStore, PurgeRequest};

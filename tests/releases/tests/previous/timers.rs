@@ -1,12 +1,12 @@
-//! The previous release beside pending timers: it starts, purges, and handles the events that a current bus fires. From 0.6.0 on,
-//! it also fires the timers that a current bus has set.
+//! The previous release beside pending timers: it starts, purges, and handles the events that a current bus fires.
+//! It also fires the timers that a current bus has set.
 
 use std::process::{Command, Output};
 
 use relaybus::store::EventStore;
 use relaybus::{DispatcherOptions, RelayBus};
 
-use crate::process::{Process, build};
+use crate::process::Process;
 use crate::{ACCOUNTS, Changed, PREVIOUS, compile, publisher, until};
 
 pub(crate) async fn enable_beside_the_old_worker(url: &str, store: impl EventStore + Clone) {
@@ -54,27 +54,21 @@ pub(crate) async fn enable_beside_the_old_worker(url: &str, store: impl EventSto
     purge(url);
     assert_eq!(timers().await, later);
 
-    let old_firing = build("timers.rs").map(|program| Process::of(&program, &["fire", url]));
-    if old_firing.is_some() {
-        firing.stop().await.unwrap();
-    }
+    let program = compile::program(PREVIOUS, "programs/timers.rs");
+    let old_firing = Process::of(&program, &["fire", url]);
+    firing.stop().await.unwrap();
     set("later", "1ms").await;
     until("the old worker handles the moved timers", async || {
         timers().await.is_empty() && has_applied(2 * ACCOUNTS).await
     })
     .await;
     old.stop().await;
-    match old_firing {
-        Some(process) => process.stop().await,
-        None => {
-            firing.stop().await.unwrap();
-        }
-    }
+    old_firing.stop().await;
 }
 
 /// Runs the previous release's purge, and returns how many events it has deleted.
 fn purge(url: &str) -> u64 {
-    let program = compile::program(&PREVIOUS, "tests/previous/purge.rs");
+    let program = compile::program(PREVIOUS, "tests/previous/purge.rs");
     let output: Output = Command::new(program).arg(url).output().unwrap();
     assert!(output.status.success(), "{output:?}");
     String::from_utf8_lossy(&output.stdout)

@@ -1,6 +1,6 @@
 //! An ordinary service: `service setup|work|publish <store> [scheduling] [timers] [default-poll]`.
 //!
-//! This file is compiled against every compared release, so it may use only the API of release 0.4.0. The store is the path of a
+//! This file is compiled against every compared release, so it may use only the API that they share. The store is the path of a
 //! SQLite file, a `postgres://` URL, or a `mongodb://` URL that names a database.
 //!
 //! `work` and `publish` print `ready`, and exit when their standard input closes. For each line `<kind> <id>` of input, `publish`
