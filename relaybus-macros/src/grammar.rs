@@ -118,25 +118,10 @@ pub(crate) fn nearest<'a>(
     let limit = 1 + wrong.len() / 5;
     candidates
         .into_iter()
-        .map(|candidate| (distance(wrong, candidate), candidate))
+        .map(|candidate| (strsim::levenshtein(wrong, candidate), candidate))
         .filter(|(distance, candidate)| *distance <= limit && *distance < candidate.len())
         .min_by_key(|(distance, _)| *distance)
         .map(|(_, candidate)| candidate)
-}
-
-/// Returns the Levenshtein distance between two words.
-fn distance(a: &str, b: &str) -> usize {
-    let mut row: Vec<usize> = (0..=b.len()).collect();
-    for (i, x) in a.bytes().enumerate() {
-        let mut diagonal = row[0];
-        row[0] = i + 1;
-        for (j, y) in b.bytes().enumerate() {
-            let replaced = diagonal + usize::from(x != y);
-            diagonal = row[j + 1];
-            row[j + 1] = replaced.min(row[j] + 1).min(diagonal + 1);
-        }
-    }
-    row[b.len()]
 }
 
 /// Truncates `text` to 40 characters and escapes it, for an error message.

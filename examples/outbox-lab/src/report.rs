@@ -57,7 +57,12 @@ impl Display for Report {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         for line in &self.lines {
             match line {
-                Line::Explanation(text) => write_wrapped(f, text)?,
+                Line::Explanation(text) => {
+                    let options = textwrap::Options::new(WIDTH)
+                        .initial_indent("   ")
+                        .subsequent_indent("   ");
+                    writeln!(f, "{}", textwrap::fill(text, options))?;
+                }
                 Line::Result {
                     label,
                     actual,
@@ -76,16 +81,4 @@ impl Display for Report {
         }
         Ok(())
     }
-}
-
-fn write_wrapped(f: &mut fmt::Formatter<'_>, text: &str) -> fmt::Result {
-    let mut line = String::new();
-    for word in text.split_whitespace() {
-        if !line.is_empty() && line.len() + word.len() + 3 > WIDTH {
-            writeln!(f, "  {}", std::mem::take(&mut line))?;
-        }
-        line.push(' ');
-        line.push_str(word);
-    }
-    writeln!(f, "  {line}")
 }

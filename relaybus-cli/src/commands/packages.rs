@@ -3,31 +3,44 @@
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use serde_json::Value;
+use serde::Deserialize;
 
 use crate::outcome::Failure;
 
+#[derive(Deserialize)]
 pub(crate) struct Workspace {
+    #[serde(rename = "workspace_root")]
     pub(crate) root: PathBuf,
-    /// Cargo's target directory.
+    #[serde(rename = "target_directory")]
     pub(crate) target: PathBuf,
     pub(crate) packages: Vec<Package>,
 }
 
+#[derive(Deserialize)]
 pub(crate) struct Package {
     pub(crate) name: String,
     pub(crate) targets: Vec<Target>,
-    /// The renamed dependencies, as pairs of local name and package name.
-    pub(crate) renamed: Vec<(String, String)>,
-    /// Whether the package depends on `relaybus-testing`, and may therefore have catalog snapshot tests.
-    pub(crate) has_test_kit: bool,
+    pub(crate) dependencies: Vec<Dependency>,
 }
 
+#[derive(Deserialize)]
+pub(crate) struct Dependency {
+    pub(crate) name: String,
+    pub(crate) rename: Option<String>,
+}
+
+#[derive(Deserialize)]
 pub(crate) struct Target {
     /// The source file of the target's root module.
+    #[serde(rename = "src_path")]
     pub(crate) root: PathBuf,
-    /// Whether the target is a test or a benchmark.
-    pub(crate) is_test: bool,
+    kind: Vec<String>,
+}
+
+impl Target {
+    pub(crate) fn is(&self, kind: &str) -> bool {
+        self.kind.iter().any(|found| found == kind)
+    }
 }
 
 impl Workspace {
@@ -66,47 +79,5 @@ pub(crate) fn read(manifest: Option<&Path>) -> Result<Workspace, Failure> {
         let said = String::from_utf8_lossy(&output.stderr);
         return Err(said.trim().trim_start_matches("error: ").to_owned().into());
     }
-    let metadata: Value = serde_json::from_slice(&output.stdout)?;
-    let root = PathBuf::from(text(&metadata["workspace_root"]));
-    let packages = list(&metadata["packages"]).iter().map(package).collect();
-    Ok(Workspace {
-        root,
-        target: PathBuf::from(text(&metadata["target_directory"])),
-        packages,
-    })
-}
-
-fn package(package: &Value) -> Package {
-    let renamed = list(&package["dependencies"])
-        .iter()
-        .filter(|dependency| dependency["rename"].is_string())
-        .map(|dependency| (text(&dependency["rename"]), text(&dependency["name"])));
-    let targets = list(&package["targets"])
-        .iter()
-        .filter(|target| !is_kind(target, "custom-build"))
-        .map(|target| Target {
-            root: PathBuf::from(text(&target["src_path"])),
-            is_test: is_kind(target, "test") || is_kind(target, "bench"),
-        });
-    let has_test_kit = list(&package["dependencies"])
-        .iter()
-        .any(|dependency| dependency["name"] == "relaybus-testing");
-    Package {
-        name: text(&package["name"]),
-        targets: targets.collect(),
-        renamed: renamed.collect(),
-        has_test_kit,
-    }
-}
-
-fn is_kind(target: &Value, kind: &str) -> bool {
-    list(&target["kind"]).iter().any(|found| found == kind)
-}
-
-fn list(value: &Value) -> &[Value] {
-    value.as_array().map_or(&[], Vec::as_slice)
-}
-
-fn text(value: &Value) -> String {
-    value.as_str().unwrap_or_default().to_owned()
+    Ok(serde_json::from_slice(&output.stdout)?)
 }

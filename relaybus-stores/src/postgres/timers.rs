@@ -9,7 +9,6 @@
 //!   without the caller's data.
 
 use std::borrow::Cow;
-use std::fmt::Write;
 use std::time::Duration;
 
 use relaybus::clock::Timestamp;
@@ -175,10 +174,7 @@ impl Inner {
             None => ("-infinity".to_owned(), ""),
         };
         // The timer's name is written into the SQL, so encode it as hexadecimal to prevent SQL injection.
-        let mut hex = String::new();
-        for byte in after_name.bytes() {
-            let _ = write!(hex, "{byte:02x}");
-        }
+        let hex = hex::encode(after_name);
         let text: String = (self.sql.list_timers.text())
             .replace("$1", &format!("'{after_due}'"))
             .replace(

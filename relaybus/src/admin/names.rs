@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use super::find::ENOUGH;
 use super::handle::Admin;
-use super::workers::{Worker, similarity};
+use super::workers::Worker;
 use crate::error::{Error, Result};
 use crate::event::EventId;
 use crate::handler_id::HandlerId;
@@ -45,9 +45,12 @@ pub(super) fn nearest<'a>(
     least: f64,
 ) -> Option<&'a HandlerId> {
     let typed: String = typed.to_lowercase();
-    let scores = known
-        .iter()
-        .map(|id| (similarity(&typed, &id.as_str().to_lowercase()), id));
+    let scores = known.iter().map(|id| {
+        (
+            strsim::sorensen_dice(&typed, &id.as_str().to_lowercase()),
+            id,
+        )
+    });
     let best = scores
         .filter(|(score, _)| *score >= least)
         .max_by(|one, other| one.0.total_cmp(&other.0));

@@ -4,6 +4,8 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
+
 use super::words::without_passwords;
 use crate::envelope::Envelope;
 
@@ -18,6 +20,13 @@ const SHORTEST_SECRET: usize = 3;
 const LONG_WORD: usize = 12;
 /// A name of at least this length is unlikely to end another word by chance, as `card` ends `discard`.
 const LONG_NAME: usize = 5;
+
+/// The characters that are percent-encoded in the URLs that HTTP clients quote in their errors.
+const ENCODED_IN_URLS: &AsciiSet = &NON_ALPHANUMERIC
+    .remove(b'-')
+    .remove(b'.')
+    .remove(b'_')
+    .remove(b'*');
 
 /// How many levels of JSON encoded in a JSON string are searched. Webhook bodies are often encoded this way.
 const WRAPPINGS: u8 = 3;
@@ -88,7 +97,7 @@ impl Redaction {
                 let text = text_of(value);
                 secrets.insert(value.trim_matches('"').to_owned());
                 secrets.insert(format!("{text:?}").trim_matches('"').to_owned());
-                let in_url = percent_encoded(&text);
+                let in_url = utf8_percent_encode(&text, ENCODED_IN_URLS).to_string();
                 secrets.extend([in_url.replace("%20", "+"), in_url]);
                 let words = text.split(' ').filter(|word| word.len() >= LONG_WORD);
                 secrets.extend(words.map(str::to_owned));
@@ -181,19 +190,6 @@ fn words_of(name: &str) -> (String, Vec<usize>) {
     }
     edges.push(letters.len());
     (letters, edges)
-}
-
-/// Percent-encodes `text`, as it appears in the URLs that HTTP clients quote in their errors.
-fn percent_encoded(text: &str) -> String {
-    let mut encoded = String::new();
-    for byte in text.bytes() {
-        if byte.is_ascii_alphanumeric() || b"-._*".contains(&byte) {
-            encoded.push(byte.into());
-        } else {
-            encoded += &format!("%{byte:02X}");
-        }
-    }
-    encoded
 }
 
 fn token_length(json: &str) -> usize {

@@ -1,7 +1,7 @@
 //! Lists workers. A worker's sessions determine whether it is alive. All other details come from its own
 //! reports.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use serde::Serialize;
@@ -262,14 +262,13 @@ pub(super) fn successor(
             })
     });
     takers
-        .map(|handler| (similarity(old.as_str(), handler.as_str()), handler))
+        .map(|handler| {
+            (
+                strsim::sorensen_dice(old.as_str(), handler.as_str()),
+                handler,
+            )
+        })
         .filter(|(similarity, _)| *similarity >= SIMILAR)
         .max_by(|one, other| one.0.total_cmp(&other.0))
         .map(|(_, handler)| handler.clone())
-}
-
-/// The Sørensen-Dice coefficient of the two names' letter pairs.
-pub(super) fn similarity(one: &str, other: &str) -> f64 {
-    let [one, other] = [one, other].map(|name| name.as_bytes().windows(2).collect::<BTreeSet<_>>());
-    2.0 * one.intersection(&other).count() as f64 / (one.len() + other.len()).max(1) as f64
 }

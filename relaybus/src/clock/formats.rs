@@ -1,37 +1,40 @@
 //! Points in time as other systems write them: RFC 3339 with offsets, lower-case letters and leap
 //! seconds, or counted from the Unix epoch.
 
+use jiff::SignedDuration;
+use jiff::civil::{DateTime, datetime};
+
 use crate::clock::Timestamp;
 
-const DAY: i64 = 86_400;
+/// Times are counted from a civil date, because `jiff::Timestamp` cannot represent 9999-12-31.
+const EPOCH: DateTime = datetime(1970, 1, 1, 0, 0, 0, 0);
 
 /// RFC 3339 in UTC with milliseconds, `2026-01-01T00:00:00.000Z`; none outside of the years 0 to
 /// 9999, which it cannot write.
 pub(crate) fn write(at: Timestamp) -> Option<String> {
-    let millis = at.as_millis();
-    let (seconds, milli) = (millis.div_euclid(1000), millis.rem_euclid(1000));
-    let (year, month, day) = date_of(seconds.div_euclid(DAY));
-    let second = seconds.rem_euclid(DAY);
-    let (hour, minute, second) = (second / 3600, second / 60 % 60, second % 60);
-    (0..=9999).contains(&year).then(|| {
-        format!("{year:04}-{month:02}-{day:02}T{hour:02}:{minute:02}:{second:02}.{milli:03}Z")
-    })
+    in_utc(at).map(|time| format!("{time:.3}Z"))
+}
+
+/// The date and time in UTC, if the year is between 0 and 9999.
+pub(super) fn in_utc(at: Timestamp) -> Option<DateTime> {
+    let time = EPOCH.checked_add(SignedDuration::from_micros(at.as_micros()));
+    time.ok().filter(|time| time.year() >= 0)
 }
 
 /// Reads RFC 3339. Digits beyond the microsecond are cut off, a leap second is the one after it.
+///
+/// The parsers of jiff differ: they reject more than nine fractional digits, and read a leap second as the one before it.
 pub(crate) fn read(text: &str) -> Option<Timestamp> {
-    let mut rest = text.as_bytes();
-    let year = digits(&mut rest, 4)?;
-    sign(&mut rest, b"-")?;
-    let month = digits(&mut rest, 2)?;
-    sign(&mut rest, b"-")?;
-    let day = digits(&mut rest, 2)?;
-    sign(&mut rest, b"Tt")?;
-    let hour = digits(&mut rest, 2)?;
+    let (start, rest) = text.split_at_checked("2026-01-01T00:00".len())?;
+    let mut shape = start.bytes().zip("0000-00-00T00:00".bytes());
+    let has_shape = shape.all(|(byte, wanted)| match wanted {
+        b'0' => byte.is_ascii_digit(),
+        _ => byte.eq_ignore_ascii_case(&wanted),
+    });
+    let minute: DateTime = start.parse().ok().filter(|_| has_shape)?;
+    let mut rest = rest.as_bytes();
     sign(&mut rest, b":")?;
-    let minute = digits(&mut rest, 2)?;
-    sign(&mut rest, b":")?;
-    let second = digits(&mut rest, 2)?;
+    let second = digits(&mut rest, 2).filter(|second| *second <= 60)?;
     let micros = match sign(&mut rest, b".") {
         Some(_) => fraction(&mut rest)?,
         None => 0,
@@ -46,14 +49,9 @@ pub(crate) fn read(text: &str) -> Option<Timestamp> {
             if direction == b'-' { -offset } else { offset }
         }
     };
-    let days = days_to(year, month, day);
-    let is_valid = rest.is_empty()
-        && date_of(days) == (year, month, day)
-        && hour < 24
-        && minute < 60
-        && second <= 60;
-    let seconds = days * DAY + hour * 3600 + minute * 60 + second - offset;
-    is_valid.then(|| Timestamp::from_micros(seconds * 1_000_000 + micros))
+    let seconds = minute.duration_since(EPOCH).as_secs() + second - offset;
+    rest.is_empty()
+        .then(|| Timestamp::from_micros(seconds * 1_000_000 + micros))
 }
 
 /// Reads a whole number of units of so many microseconds since the Unix epoch.
@@ -89,28 +87,6 @@ fn fraction(rest: &mut &[u8]) -> Option<i64> {
     (length > 0).then(|| (0..6).fold(0, |sum, i| sum * 10 + at(i)))
 }
 
-/// Days from 1970-01-01 to a date of the Gregorian calendar. Years are counted from March, so that
-/// the leap day is the last of its year.
-fn days_to(year: i64, month: i64, day: i64) -> i64 {
-    let year = if month <= 2 { year - 1 } else { year };
-    let (era, of_era) = (year.div_euclid(400), year.rem_euclid(400));
-    let of_year = (153 * ((month + 9) % 12) + 2) / 5 + day - 1;
-    era * 146_097 + of_era * 365 + of_era / 4 - of_era / 100 + of_year - 719_468
-}
-
-/// The date so many days after 1970-01-01.
-fn date_of(days: i64) -> (i64, i64, i64) {
-    let days = days + 719_468;
-    let (era, of_era) = (days.div_euclid(146_097), days.rem_euclid(146_097));
-    let year = (of_era - of_era / 1_460 + of_era / 36_524 - of_era / 146_096) / 365;
-    let of_year = of_era - (365 * year + year / 4 - year / 100);
-    let month = (5 * of_year + 2) / 153;
-    let day = of_year - (153 * month + 2) / 5 + 1;
-    let month = if month < 10 { month + 3 } else { month - 9 };
-    let year = year + era * 400 + i64::from(month <= 2);
-    (year, month, day)
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -125,6 +101,10 @@ mod tests {
             ("2026-05-01T10:20:00Z", "2026-05-01T10:20:00.000Z"),
             ("2026-05-01T10:20:30.52Z", "2026-05-01T10:20:30.520Z"),
             ("2026-05-01t10:20:30.123456789z", "2026-05-01T10:20:30.123Z"),
+            (
+                "2026-05-01T10:20:30.9999999999Z",
+                "2026-05-01T10:20:30.999Z",
+            ),
             ("2026-05-01T02:00:00+05:30", "2026-04-30T20:30:00.000Z"),
             ("2026-12-31T23:30:00-01:00", "2027-01-01T00:30:00.000Z"),
             ("2016-12-31T23:59:60Z", "2017-01-01T00:00:00.000Z"),
@@ -161,16 +141,9 @@ mod tests {
     }
 
     #[test]
-    fn day_numbers_round_trip_through_dates() {
-        for days in (-719_528..2_932_897).step_by(13) {
-            let (year, month, day) = date_of(days);
-            assert_eq!(days_to(year, month, day), days);
-        }
-    }
-
-    #[test]
     fn out_of_range_times_are_neither_formatted_nor_parsed() {
         assert_eq!(write(Timestamp::MAX), None);
+        assert_eq!(read_and_written("0000-01-01T00:00:00+01:00"), None);
         assert_eq!(write(Timestamp::from_micros(i64::MIN)), None);
         assert_eq!(read_count("9223372036854775807", 1_000), None);
     }

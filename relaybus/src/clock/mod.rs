@@ -97,11 +97,9 @@ impl From<SystemTime> for Timestamp {
 
 impl fmt::Display for Timestamp {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match u64::try_from(self.0) {
-            Ok(micros) if micros < MAX_PRINTABLE_MICROS => {
-                humantime::format_rfc3339_micros(UNIX_EPOCH + Duration::from_micros(micros)).fmt(f)
-            }
-            _ => write!(f, "{}us", self.0),
+        match formats::in_utc(*self).filter(|_| *self >= Self::EPOCH) {
+            Some(time) => write!(f, "{time:.6}Z"),
+            None => write!(f, "{}us", self.0),
         }
     }
 }
@@ -112,16 +110,12 @@ impl fmt::Debug for Timestamp {
     }
 }
 
-/// 9999-12-31T23:59:59Z, the last second that RFC 3339 can write.
-const MAX_PRINTABLE_MICROS: u64 = 253_402_300_799_000_000;
-
 impl FromStr for Timestamp {
     type Err = crate::Error;
 
     /// Parses an RFC 3339 timestamp, such as `2026-01-01T00:00:00Z` or `2026-01-01T02:00:00+02:00`.
     fn from_str(text: &str) -> Result<Self, Self::Err> {
-        let utc = humantime::parse_rfc3339(text).ok().map(Self::from);
-        utc.or_else(|| formats::read(text)).ok_or_else(|| {
+        formats::read(text).ok_or_else(|| {
             crate::Error::configuration(format!(
                 "`{text}` is not a valid timestamp: write RFC 3339, such as `2026-01-01T00:00:00Z`"
             ))

@@ -6,6 +6,8 @@ use lettre::transport::smtp::Error;
 use lettre::transport::smtp::authentication::{Credentials, DEFAULT_MECHANISMS};
 use lettre::transport::smtp::client::{AsyncSmtpConnection, Certificate, TlsParameters};
 use lettre::transport::smtp::extension::ClientId;
+use percent_encoding::percent_decode_str;
+use url::Url;
 
 use crate::Result;
 
@@ -33,18 +35,31 @@ impl Server {
     /// URL, because it may contain a password.
     pub(crate) fn new(url: &str, ca_file: Option<&Path>) -> Result<Self> {
         let invalid = || format!("the SMTP URL is not valid: {URL_FORMAT}");
-        let (encryption, default_port, authority) = split_scheme(url).ok_or_else(invalid)?;
-        let (credentials, address) = match authority.rsplit_once('@') {
-            Some((login, address)) => (Some(credentials(login).ok_or_else(invalid)?), address),
-            None => (None, authority),
+        let url = Url::parse(url).map_err(|_| invalid())?;
+        let (encryption, default_port) =
+            match (url.scheme(), url.path(), url.query(), url.fragment()) {
+                ("smtp", "" | "/", None, None) => (Encryption::None, 25),
+                ("smtp", "" | "/", Some("tls=required"), None) => (Encryption::StartTls, 587),
+                ("smtps", "" | "/", None, None) => (Encryption::Tls, 465),
+                _ => return Err(invalid().into()),
+            };
+        let decode = |text| {
+            percent_decode_str(text)
+                .decode_utf8()
+                .map(String::from)
+                .map_err(|_| invalid())
+        };
+        let credentials = match (url.username(), url.password().unwrap_or_default()) {
+            ("", "") => None,
+            (user, password) => Some(Credentials::new(decode(user)?, decode(password)?)),
         };
         if credentials.is_some() && encryption == Encryption::None {
             return Err("the SMTP URL would send its password in plain text: use `smtps://`, or add `?tls=required`".into());
         }
-        let (host, port) = host_and_port(address, default_port).ok_or_else(invalid)?;
+        let host = url.host_str().ok_or_else(invalid)?.trim_matches(['[', ']']);
         Ok(Self {
             host: host.to_owned(),
-            port,
+            port: url.port().unwrap_or(default_port),
             encryption,
             tls: tls_parameters(host, ca_file)?,
             credentials,
@@ -66,54 +81,6 @@ impl Server {
         }
         Ok(connection)
     }
-}
-
-/// Returns the encryption, its default port, and the `user:password@host:port` part.
-fn split_scheme(url: &str) -> Option<(Encryption, u16, &str)> {
-    let (scheme, rest) = url.split_once("://")?;
-    let (authority, query) = rest.split_once('?').unwrap_or((rest, ""));
-    let authority: &str = authority.trim_end_matches('/');
-    match (scheme, query) {
-        ("smtp", "") => Some((Encryption::None, 25, authority)),
-        ("smtp", "tls=required") => Some((Encryption::StartTls, 587, authority)),
-        ("smtps", "") => Some((Encryption::Tls, 465, authority)),
-        _ => None,
-    }
-}
-
-fn credentials(login: &str) -> Option<Credentials> {
-    let (user, password) = login.split_once(':')?;
-    Some(Credentials::new(
-        percent_decode(user)?,
-        percent_decode(password)?,
-    ))
-}
-
-fn percent_decode(text: &str) -> Option<String> {
-    let mut parts = text.split('%');
-    let mut bytes: Vec<u8> = parts.next()?.into();
-    for part in parts {
-        let (digits, rest) = part.split_at_checked(2)?;
-        bytes.push(u8::from_str_radix(digits, 16).ok()?);
-        bytes.extend(rest.bytes());
-    }
-    String::from_utf8(bytes).ok()
-}
-
-fn host_and_port(address: &str, default_port: u16) -> Option<(&str, u16)> {
-    let (host, port): (&str, u16) = match address.rsplit_once(':') {
-        Some((host, port)) if !address.ends_with(']') => (host, port.parse().ok()?),
-        _ => (address, default_port),
-    };
-    if let Some(ipv6) = host.strip_prefix('[') {
-        let ipv6: &str = ipv6.strip_suffix(']')?;
-        return ipv6
-            .parse::<std::net::Ipv6Addr>()
-            .ok()
-            .map(|_| (ipv6, port));
-    }
-    let is_name = |c: char| c.is_ascii_alphanumeric() || ".-_".contains(c);
-    (!host.is_empty() && host.chars().all(is_name)).then_some((host, port))
 }
 
 fn tls_parameters(host: &str, ca_file: Option<&Path>) -> Result<TlsParameters> {

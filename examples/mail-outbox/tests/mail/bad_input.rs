@@ -172,7 +172,7 @@ fn no_error_or_help_text_repeats_a_password_or_key() {
                 "the SMTP URL is not valid",
             ),
             (
-                ["work", "--smtp=smtps://shop:hunter2%z@127.0.0.1:1"],
+                ["work", "--smtp=smtps://shop:hunter2%ff@127.0.0.1:1"],
                 "the SMTP URL is not valid",
             ),
             (

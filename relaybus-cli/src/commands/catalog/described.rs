@@ -70,7 +70,13 @@ impl Drop for Folder {
 /// Runs the selected packages' snapshot tests, and returns their catalogs, sorted by package and name.
 pub(super) fn run(workspace: &Workspace, which: &Which) -> Result<Vec<Described>, Failure> {
     let mut chosen = workspace.named(&which.package)?;
-    chosen.retain(|package| package.has_test_kit);
+    // Only these packages can have catalog snapshot tests.
+    chosen.retain(|package| {
+        package
+            .dependencies
+            .iter()
+            .any(|on| on.name == "relaybus-testing")
+    });
     if chosen.is_empty() {
         return Err(nothing("no package depends on `relaybus-testing`"));
     }

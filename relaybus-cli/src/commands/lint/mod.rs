@@ -104,7 +104,8 @@ pub(crate) fn run(arguments: &Arguments) -> Result<Outcome, Failure> {
         for target in package
             .targets
             .iter()
-            .filter(|target| arguments.all_targets || !target.is_test)
+            .filter(|target| !target.is("custom-build"))
+            .filter(|target| arguments.all_targets || !(target.is("test") || target.is("bench")))
         {
             let sources = Sources::read(target, package, &workspace.root, arguments.all_targets)?;
             let (found, started) = reach::findings(&sources);

@@ -52,8 +52,10 @@ impl Sources {
             functions: Vec::new(),
             files: Vec::new(),
         };
-        for (name, package) in &package.renamed {
-            sources.index.rename(name, package);
+        for dependency in &package.dependencies {
+            if let Some(name) = &dependency.rename {
+                sources.index.rename(name, &dependency.name);
+            }
         }
         let folder = target.root.parent().unwrap_or(Path::new("")).to_owned();
         let mut todo = vec![Todo {

@@ -5,7 +5,6 @@
 //! therefore bound as text, which the statements cast. SeaORM always prepares a statement that has parameters.
 
 use std::error::Error;
-use std::fmt::Write as _;
 
 use relaybus::store::Lends;
 
@@ -71,7 +70,7 @@ fn value(value: &PgValue<'_>) -> Value {
         PgValue::Int4s(all) => all.clone().into(),
         PgValue::Int8s(all) => array_literal(all, ToString::to_string),
         PgValue::Times(all) => array_literal(all, |at| Time::from(*at).to_string()),
-        PgValue::BytesList(all) => array_literal(all, |bytes| hex(bytes)),
+        PgValue::BytesList(all) => array_literal(all, |bytes| format!("\\x{}", hex::encode(bytes))),
         PgValue::Texts(all) | PgValue::Jsons(all) => array_literal(all, ToString::to_string),
     }
 }
@@ -83,15 +82,6 @@ fn array_literal<T>(all: &[Option<T>], text: impl Fn(&T) -> String) -> Value {
     };
     let elements: Vec<String> = all.iter().map(element).collect();
     format!("{{{}}}", elements.join(",")).into()
-}
-
-fn hex(bytes: &[u8]) -> String {
-    let mut text = String::from("\\x");
-    for byte in bytes {
-        // Writing to a string cannot fail.
-        let _ = write!(text, "{byte:02x}");
-    }
-    text
 }
 
 fn failed(error: DbErr) -> PgClientError {

@@ -93,12 +93,9 @@ fn ranges_of(prefix: &str) -> Binds {
 }
 
 pub(super) fn encode_cursor(id: &[u8]) -> String {
-    let digits: String = id.iter().map(|byte| format!("{byte:02x}")).collect();
-    format!("e_{digits}")
+    format!("e_{}", hex::encode(id))
 }
 
 pub(super) fn decode_cursor(cursor: &str) -> Option<Vec<u8>> {
-    let digits = cursor.strip_prefix("e_")?;
-    let byte = |at: usize| u8::from_str_radix(digits.get(at..at + 2)?, 16).ok();
-    (0..digits.len()).step_by(2).map(byte).collect()
+    hex::decode(cursor.strip_prefix("e_")?).ok()
 }

@@ -32,7 +32,7 @@ impl PageCursor {
             error_id: parts.next()?.parse().ok()?,
             at: parts.next()?.parse().ok()?,
             seq: parts.next()?.parse().ok()?,
-            key: String::from_utf8(unhex(parts.next()?)?).ok()?,
+            key: String::from_utf8(hex::decode(parts.next()?).ok()?).ok()?,
         })
     }
 
@@ -44,7 +44,7 @@ impl PageCursor {
             seq,
             key,
         } = self;
-        format!("{list}_{error_id}_{at}_{seq}_{}", hex(key.as_bytes()))
+        format!("{list}_{error_id}_{at}_{seq}_{}", hex::encode(key))
     }
 }
 
@@ -62,13 +62,4 @@ pub(super) fn page_of<T>(list: &str, mut rows: Vec<(T, PageCursor)>, limit: usiz
         next: last.map(|(_, cursor)| cursor.text(list)),
         items: rows.into_iter().map(|(item, _)| item).collect(),
     }
-}
-
-pub(in crate::sqlite) fn hex(bytes: &[u8]) -> String {
-    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
-}
-
-fn unhex(text: &str) -> Option<Vec<u8>> {
-    let byte = |place: usize| u8::from_str_radix(text.get(place..place + 2)?, 16).ok();
-    (0..text.len()).step_by(2).map(byte).collect()
 }

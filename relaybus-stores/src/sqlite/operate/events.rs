@@ -5,7 +5,7 @@ use relaybus::{Result, event::EventId};
 use sqlx::Row;
 use sqlx::sqlite::SqliteRow;
 
-use super::cursor::{PageCursor, hex, page_of, rows_for};
+use super::cursor::{PageCursor, page_of, rows_for};
 use super::rows::stored_event;
 use crate::ids::uuid_bytes;
 use crate::sqlite::encoding::args::{Binds, encode_id, integer, json_array};
@@ -38,7 +38,7 @@ async fn by_id(store: &Inner, ids: &[EventId], limit: usize) -> Result<Vec<Store
 
 /// Returns the stored form of the ids, as a JSON array of hexadecimal strings.
 pub(super) fn id_list<'a>(ids: impl Iterator<Item = &'a EventId>) -> String {
-    json_array(ids.map(|id| format!("\"{}\"", hex(&encode_id(id.as_str())))))
+    json_array(ids.map(|id| format!("\"{}\"", hex::encode(encode_id(id.as_str())))))
 }
 
 async fn by_prefix(store: &Inner, prefix: &str, limit: usize) -> Result<Vec<StoredEvent>> {

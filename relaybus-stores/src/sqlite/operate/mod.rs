@@ -46,8 +46,6 @@ mod sessions;
 mod step;
 mod subscriptions;
 
-pub(super) use cursor::hex;
-
 use relaybus::Result;
 use relaybus::store::operate::Answer;
 

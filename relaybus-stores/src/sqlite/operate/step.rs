@@ -8,7 +8,6 @@ use relaybus::{Result, event::EventId};
 use sqlx::Row;
 use sqlx::sqlite::{SqliteConnection, SqliteRow};
 
-use super::cursor::hex;
 use super::hand_over::hand_over;
 use super::parked;
 use super::pauses::{pause_binds, target_binds};
@@ -98,7 +97,7 @@ async fn change(
                 )
             }
             Edit::Deliver(handler, events) => {
-                let quoted = |id: &EventId| format!("\"{}\"", hex(&encode_id(id.as_str())));
+                let quoted = |id: &EventId| format!("\"{}\"", hex::encode(encode_id(id.as_str())));
                 let binds = Binds::default()
                     .with("to", handler.as_str())
                     .with("now", now.as_micros())

@@ -18,7 +18,6 @@ use sqlx::Row;
 use crate::sqlite::connection::call::{Call, changes, rows};
 use crate::sqlite::encoding::args::{Binds, decode_id, encode_id, integer, json_list};
 use crate::sqlite::inner::Inner;
-use crate::sqlite::operate::hex;
 
 /// The number of events that `unerased_events` scans per page.
 const PAGE: usize = 2_000;
@@ -30,7 +29,7 @@ impl Inner {
         let ids: Vec<String> = request
             .events
             .iter()
-            .map(|id| hex(&encode_id(id.as_str())))
+            .map(|id| hex::encode(encode_id(id.as_str())))
             .collect();
         let binds = Binds::default()
             .with("ids", json_list(ids.iter().map(String::as_str)))

@@ -4,6 +4,7 @@
 
 use std::collections::BTreeSet;
 
+use percent_encoding::percent_decode_str;
 use serde_json::{Map, Value, json};
 
 use super::shape::{Alternative, List, Number, Object, Rules, both};
@@ -126,18 +127,7 @@ fn has_unknown_not(map: &Map<String, Value>) -> bool {
 fn resolve<'r>(reference: &str, root: &'r Value) -> Option<&'r Value> {
     let pointer = reference.strip_prefix('#')?;
     root.pointer(pointer)
-        .or_else(|| root.pointer(&unescaped(pointer)?))
-}
-
-/// A fragment of a URI without its percent signs: names of types may have any letters.
-fn unescaped(pointer: &str) -> Option<String> {
-    let mut parts = pointer.split('%');
-    let mut bytes = parts.next()?.as_bytes().to_vec();
-    for part in parts {
-        bytes.push(u8::from_str_radix(part.get(..2)?, 16).ok()?);
-        bytes.extend_from_slice(part.get(2..)?.as_bytes());
-    }
-    String::from_utf8(bytes).ok()
+        .or_else(|| root.pointer(&percent_decode_str(pointer).decode_utf8().ok()?))
 }
 
 fn items_of<'m>(map: &'m Map<String, Value>, key: &str) -> &'m [Value] {
