@@ -1,5 +1,5 @@
 //! Finds calls to external services inside database transactions. The relaybus macros and `cargo relaybus lint` both
-//! use this analysis.
+//! use this analysis. This crate is internal: any release may change its API.
 //!
 //! A transaction holds its row locks and a connection until it ends. If it calls an external service, every other
 //! writer of those rows has to wait for that service too, and a rollback cannot undo the call.

@@ -4,9 +4,9 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use relaybus::__private::Escaped;
+use relaybus::Result;
 use relaybus::observe::ErrorInfo;
 use relaybus::store::operate::DatabaseProblem;
-use relaybus::{Error, Result};
 use tokio::sync::oneshot;
 
 use crate::background::{AbortOnDrop, spawn, timeout};
@@ -58,11 +58,6 @@ impl OptionalSteps {
         }
     }
 
-    #[cfg(feature = "postgres")]
-    pub(crate) fn are_running(&self) -> bool {
-        self.task().is_some()
-    }
-
     pub(crate) fn cancel(&self) {
         self.task().take();
     }
@@ -85,16 +80,4 @@ pub(crate) fn index_problem(missing: &[String]) -> Option<DatabaseProblem> {
     let detail = "Some queries are slow without them. Run `relaybus setup` as the store's owner. It builds them while \
         the services keep running, or waits for a build that has already begun.";
     (!missing.is_empty()).then(|| DatabaseProblem::new(headline, detail))
-}
-
-/// Fails if an index is missing. `finalize_upgrade` checks this first, because it may drop the older index that the
-/// missing one replaces.
-pub(crate) fn require_indexes(missing: &[String]) -> Result<()> {
-    if missing.is_empty() {
-        return Ok(());
-    }
-    Err(Error::configuration(format!(
-        "the upgrade cannot be finalized while indexes are missing or invalid (`{}`): run `relaybus setup` first",
-        missing.join("`, `")
-    )))
 }

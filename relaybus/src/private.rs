@@ -7,8 +7,9 @@ pub use inventory;
 pub use serde;
 
 pub use crate::admin::overview::in_version_order;
-pub use crate::bus::{
-    ErrorProbe, TransactionScope, rerun_transaction, run_transaction, run_transaction_at,
+pub use crate::bus::error_probe::ErrorProbe;
+pub use crate::bus::scope::{
+    TransactionScope, rerun_transaction, run_transaction, run_transaction_at,
 };
 pub use crate::catalog::contract::{ContractPart, belongs, consumes};
 pub use crate::catalog::generated::{
@@ -34,15 +35,17 @@ pub use crate::context::{HandlerContext, context_without_bus};
 pub use crate::envelope::{Envelope, RawPayload};
 pub use crate::error::{BoxError, Error, Result};
 pub use crate::escaped::Escaped;
-pub use crate::event::{
-    Event, EventType, HashedType, OrderingKey, Priority, Scheduling, apply, key_of, validated,
-};
+pub use crate::event::{Event, EventType, OrderingKey, Priority, Scheduling, apply, validated};
+pub use crate::event::{hashed_type::HashedType, key::key_of};
 pub use crate::on_dead::OnDead;
 pub use crate::publish::EventBatch;
 pub use crate::registry::Backfill;
+pub use crate::registry::entry::{
+    CallFn, ConsumerOptions, Consumers, DecodeFn, EntryGroup, SetTimeout, check,
+};
+pub use crate::registry::output::boxed;
 pub use crate::registry::{
-    CallFn, Consumable, Consumer, ConsumerOptions, Consumers, DecodeFn, Entry, EntryGroup,
-    FromDelivery, HandlerList, LentBy, Needs, Order, Parts, SetTimeout, boxed, check,
+    Consumable, Consumer, Entry, FromDelivery, HandlerList, LentBy, Needs, Order, Parts,
 };
 pub use crate::retry::{Attempts, RetryOverrides};
 pub use crate::store::{Family, IsolationLevel, TypeRef};

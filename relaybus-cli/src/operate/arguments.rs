@@ -97,10 +97,6 @@ pub(crate) enum Command {
         /// Print the steps of an online upgrade as a script for `psql`, and change nothing (PostgreSQL).
         #[arg(long, conflicts_with = "print")]
         print_steps: bool,
-        /// Also stop older releases from starting, which rules out a rollback. Fails while one of their workers
-        /// is running. Processes that only publish are not detected: upgrade them first.
-        #[arg(long, conflicts_with_all = ["print", "print_steps"])]
-        finalize: bool,
     },
     /// Serve the web dashboard and print the link to open it.
     Web(Web),

@@ -110,7 +110,6 @@ async fn carry_out(command: Command, options: &Options) -> Result<Outcome, Failu
         Command::Setup {
             print_steps: true, ..
         } => out.write(&store::upgrade_steps(options)?)?,
-        Command::Setup { finalize: true, .. } => store::finalize(options, out).await?,
         Command::Setup { .. } => store::set_up(options, out).await?,
     }
     Ok(Outcome::Clean)

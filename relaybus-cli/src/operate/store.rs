@@ -178,22 +178,6 @@ pub(super) async fn set_up(options: &Options, out: &Output) -> Result<(), Failur
     )
 }
 
-pub(super) async fn finalize(options: &Options, out: &Output) -> Result<(), Failure> {
-    match place(options)? {
-        Place::Sqlite(builder) => builder.build().await?.finalize_upgrade().await?,
-        #[cfg(feature = "postgres")]
-        Place::Postgres(builder) => builder.build()?.finalize_upgrade().await?,
-        #[cfg(feature = "mongodb")]
-        Place::MongoDb(builder, address) => {
-            builder.connect(address).await?.finalize_upgrade().await?
-        }
-    }
-    out.show(
-        &serde_json::json!({ "ready": true, "finalized": true }),
-        Text::of("The upgrade is finalized. Do not start older releases on this store."),
-    )
-}
-
 /// The online upgrade as a script for `psql`.
 pub(super) fn upgrade_steps(options: &Options) -> Result<String> {
     let place: Place = place(options)?;

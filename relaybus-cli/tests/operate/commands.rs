@@ -216,7 +216,6 @@ fn the_incident_drill_is_resolved_on_postgres() {
     });
 }
 
-/// Also checks that the completed upgrade can be finalized.
 #[test]
 fn the_schema_upgrade_script_stops_at_a_failed_step() {
     let database = TestDatabase::postgres();
@@ -244,8 +243,6 @@ fn the_schema_upgrade_script_stops_at_a_failed_step() {
         "ALTER TABLE {schema}.away RENAME TO relaybus_sessions"
     ));
     sh(0, upgrade);
-    assert_eq!(version(), "3\n");
-    sh(0, "relaybus setup --finalize");
     assert_eq!(version(), "5\n");
 }
 

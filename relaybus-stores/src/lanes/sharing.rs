@@ -31,8 +31,6 @@
 //!   new lanes have filled the slot before that check.
 //! - *One worker has a spare slot, and many are full.* The full workers wait longer before they yield, so those with
 //!   the longest calls yield first.
-//! - *A worker of release 0.4.0 does not report its slots.* The others assume that it has a spare slot only while it
-//!   holds no delivery. It rounds its share up, and gets more than that only by taking free lanes (rule 2).
 
 use std::time::Duration;
 
@@ -76,28 +74,8 @@ pub(crate) struct Peer {
     /// Whether the worker has reported that it wants more lanes. PostgreSQL stores one flag per session, so there the
     /// report may concern another handler.
     pub(crate) wants: bool,
-    pub(crate) slots: Slots,
-}
-
-/// What a worker has reported about its slots for a handler.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Slots {
-    Free,
-    Full,
-    Unknown,
-}
-
-impl Slots {
-    /// Interprets what another worker's session says about its slots. `is_full` is whether it has no slot to spare, or
-    /// `None` for relaybus 0.4.0 or earlier, which does not report that. Such a worker counts as free only while it
-    /// holds no deliveries.
-    pub(crate) fn reported(is_full: Option<bool>, holds_deliveries: bool) -> Self {
-        match is_full {
-            Some(true) => Self::Full,
-            None if holds_deliveries => Self::Unknown,
-            Some(false) | None => Self::Free,
-        }
-    }
+    /// Whether the worker has reported that it has no slot to spare for the handler.
+    pub(crate) is_full: bool,
 }
 
 /// The conditions that keep this worker from running more of a handler's deliveries: a shutdown, occupied slots, or
@@ -344,13 +322,13 @@ impl PeerTotals {
             all,
         );
         for peer in &ownership.peers {
-            if peer.slots == Slots::Full {
+            if peer.is_full {
                 totals.full += 1;
                 open = open.saturating_sub(peer.lanes);
             } else if peer.wants {
                 totals.wanted += share.saturating_sub(peer.lanes);
             }
-            let is_spare: bool = peer.slots == Slots::Free && (peer.lanes >= share || is_settled);
+            let is_spare: bool = !peer.is_full && (peer.lanes >= share || is_settled);
             totals.spare += usize::from(is_spare);
             if is_spare || load.has_healthy_peer {
                 totals.room += (2 * share + 1).saturating_sub(peer.lanes);
@@ -383,7 +361,7 @@ mod tests {
         Peer {
             lanes,
             wants,
-            slots: Slots::Free,
+            is_full: false,
         }
     }
 
@@ -410,7 +388,7 @@ mod tests {
     #[test]
     fn free_lanes_are_divided_among_the_workers_with_free_slots() {
         let full = Peer {
-            slots: Slots::Full,
+            is_full: true,
             ..peer(2, false)
         };
         let cases: [(u8, &[Peer], usize); 5] = [
@@ -503,11 +481,10 @@ mod tests {
     #[test]
     fn a_full_worker_yields_its_idle_lanes_only_to_a_spare_slot() {
         let mine = lanes(0..128);
-        for (slots, full_for, left) in [
-            (Slots::Free, YIELD_DELAY, 1),
-            (Slots::Free, YIELD_DELAY / 2, 128),
-            (Slots::Full, YIELD_DELAY * 100, 128),
-            (Slots::Unknown, YIELD_DELAY * 100, 128),
+        for (is_full, full_for, left) in [
+            (false, YIELD_DELAY, 1),
+            (false, YIELD_DELAY / 2, 128),
+            (true, YIELD_DELAY * 100, 128),
         ] {
             let load = Load {
                 full_for: Some(full_for),
@@ -515,11 +492,11 @@ mod tests {
             };
             let mut owned = owning(mine);
             let other = Peer {
-                slots,
+                is_full,
                 ..peer(128, false)
             };
             let decision = owned.rebalance(&ownership(mine, &[other]), &load, || lanes(7..8));
-            assert_eq!(owned.active().count(), left, "{slots:?}, {full_for:?}");
+            assert_eq!(owned.active().count(), left, "{is_full}, {full_for:?}");
             assert!(owned.active().has(7) && decision.is_full && !decision.wants);
         }
     }
@@ -546,7 +523,7 @@ mod tests {
     #[test]
     fn a_full_worker_gets_declined_lanes_only_if_a_worker_is_healthy() {
         let full = [Peer {
-            slots: Slots::Full,
+            is_full: true,
             ..peer(128, false)
         }];
         let mut load = Load {
@@ -571,7 +548,7 @@ mod tests {
     fn declined_lanes_are_passed_on_until_the_others_have_twice_their_shares() {
         let mine = lanes(0..64);
         let full = Peer {
-            slots: Slots::Full,
+            is_full: true,
             ..peer(36, false)
         };
         let load = Load {

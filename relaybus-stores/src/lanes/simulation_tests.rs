@@ -1,21 +1,14 @@
-//! Tests the rules in `sharing` by simulating a fleet of workers in virtual time. Some of the workers can follow the
-//! rules of release 0.4.0, as during a rolling upgrade.
+//! Tests the rules in `sharing` by simulating a fleet of workers in virtual time.
 
 use std::collections::VecDeque;
 use std::time::Duration;
 
 use super::LaneSet;
-use super::sharing::{Decision, LaneOwnership, Load, OwnedLanes, Peer, Slots};
+use super::sharing::{Decision, LaneOwnership, Load, OwnedLanes, Peer};
 
 /// The simulation's time step. All times in this file are in milliseconds.
 const TICK: u64 = 50;
 const SWEEP: u64 = 1_000;
-
-#[derive(Clone, Copy, Debug, PartialEq)]
-enum Release {
-    Current,
-    Previous,
-}
 
 struct Event {
     lane: u8,
@@ -28,12 +21,8 @@ type Call = (u8, u64, u64);
 
 /// A worker with one slot.
 struct Worker<const ALL: usize> {
-    release: Release,
     owned: OwnedLanes<ALL>,
     reported: Decision,
-    /// Lets a simulated worker of release 0.4.0 detect lanes that stay free between two checks. If the previous check
-    /// found free lanes, this is the value that `Fleet::epoch`, the count of ownership changes, had at that check.
-    free_since: Option<i64>,
     call: Option<Call>,
     is_draining: bool,
     sweeps_at: u64,
@@ -48,13 +37,15 @@ struct Fleet<const ALL: usize> {
     /// How long each started event has waited.
     waits: Vec<u64>,
     poll_interval: u64,
+    /// Whether the workers notice that they are full, and so yield.
+    yields: bool,
     now: u64,
     random: u64,
 }
 
 impl<const ALL: usize> Fleet<ALL> {
     /// Starts the workers one after another, and lets them divide the lanes.
-    fn of(releases: &[Release], seed: u64) -> Self {
+    fn of(workers: usize, seed: u64) -> Self {
         let mut fleet = Self {
             workers: Vec::new(),
             owners: vec![0; ALL],
@@ -62,16 +53,15 @@ impl<const ALL: usize> Fleet<ALL> {
             pending: VecDeque::new(),
             waits: Vec::new(),
             poll_interval: SWEEP,
+            yields: true,
             now: 0,
             random: seed,
         };
-        for &release in releases {
+        for _ in 0..workers {
             let sweeps_at: u64 = fleet.now + fleet.below(SWEEP);
             fleet.workers.push(Worker {
-                release,
                 owned: OwnedLanes::default(),
                 reported: Decision::default(),
-                free_since: None,
                 call: None,
                 is_draining: false,
                 sweeps_at,
@@ -141,13 +131,10 @@ impl<const ALL: usize> Fleet<ALL> {
             .iter()
             .enumerate()
             .filter(|(other, _)| *other != index);
-        let peers = others.map(|(other, worker)| {
-            let is_full = (worker.release == Release::Current).then_some(worker.reported.is_full);
-            Peer {
-                lanes: counts[other + 1],
-                wants: worker.reported.wants,
-                slots: Slots::reported(is_full, worker.call.is_some()),
-            }
+        let peers = others.map(|(other, worker)| Peer {
+            lanes: counts[other + 1],
+            wants: worker.reported.wants,
+            is_full: worker.reported.is_full,
         });
         LaneOwnership {
             mine: self.lanes_of(index),
@@ -162,20 +149,17 @@ impl<const ALL: usize> Fleet<ALL> {
         let (ownership, now) = (self.ownership_for(index), self.now);
         let worker: &mut Worker<ALL> = &mut self.workers[index];
         let busy: LaneSet = worker.call.iter().map(|call| call.0).collect();
-        let released: LaneSet = if worker.release == Release::Current {
-            let full_for = worker
-                .call
-                .map(|(_, began, _)| Duration::from_millis(now - began));
-            let load = Load {
-                is_draining: worker.is_draining,
-                full_for,
-                ..Load::default()
-            };
-            worker.reported = worker.owned.rebalance(&ownership, &load, || busy);
-            worker.owned.releasable(|| busy)
-        } else {
-            worker.rebalance_as_0_4(&ownership, busy)
+        let full_for = worker
+            .call
+            .filter(|_| self.yields)
+            .map(|(_, began, _)| Duration::from_millis(now - began));
+        let load = Load {
+            is_draining: worker.is_draining,
+            full_for,
+            ..Load::default()
         };
+        worker.reported = worker.owned.rebalance(&ownership, &load, || busy);
+        let released: LaneSet = worker.owned.releasable(|| busy);
         worker.owned.record_released(released);
         let wait = worker
             .reported
@@ -207,40 +191,10 @@ impl<const ALL: usize> Fleet<ALL> {
     }
 }
 
-impl<const ALL: usize> Worker<ALL> {
-    /// Decides which lanes to take and to release by the rules of release 0.4.0. Returns the lanes to release.
-    fn rebalance_as_0_4(&mut self, ownership: &LaneOwnership, busy: LaneSet) -> LaneSet {
-        let share: usize = ALL.div_ceil(ownership.peers.len() + 1);
-        let own: usize = ownership.mine.count();
-        let stayed_free: bool = self.free_since == Some(ownership.epoch);
-        self.free_since = (ownership.free > 0).then_some(ownership.epoch);
-        let max: usize = if stayed_free { ALL } else { share };
-        self.reported.take = max.saturating_sub(own).min(ownership.free);
-        self.reported.wants = own + ownership.free < share;
-        let gives: bool = ownership.free == 0 && ownership.peers.iter().any(|peer| peer.wants);
-        let surplus: usize = if gives { own.saturating_sub(share) } else { 0 };
-        let idle: LaneSet = ownership.mine.without(busy);
-        idle.lanes().rev().take(surplus).collect()
-    }
-}
-
-/// The releases of a fleet of `workers`: one current worker, then `previous` workers of release 0.4.0, then current
-/// ones.
-fn releases(workers: usize, previous: usize) -> Vec<Release> {
-    let release = |index| {
-        if (1..=previous).contains(&index) {
-            Release::Previous
-        } else {
-            Release::Current
-        }
-    };
-    (0..workers).map(release).collect()
-}
-
 #[test]
 fn every_worker_gets_its_share_and_lanes_come_to_rest() {
-    fn check<const ALL: usize>(workers: usize, previous: usize) {
-        let mut fleet: Fleet<ALL> = Fleet::of(&releases(workers, previous), 1);
+    fn check<const ALL: usize>(workers: usize) {
+        let mut fleet: Fleet<ALL> = Fleet::of(workers, 1);
         let epoch: i64 = fleet.epoch;
         fleet.run(5_000);
         let counts: Vec<usize> = (0..workers)
@@ -249,47 +203,28 @@ fn every_worker_gets_its_share_and_lanes_come_to_rest() {
         let owned: usize = counts.iter().sum();
         assert_eq!((fleet.epoch, owned), (epoch, ALL), "{counts:?}");
         assert!(
-            previous > 0 || counts.iter().all(|&count| count >= ALL / workers),
+            counts.iter().all(|&count| count >= ALL / workers),
             "{counts:?}"
         );
     }
-    for (workers, previous) in [
-        (2, 0),
-        (3, 0),
-        (3, 1),
-        (10, 0),
-        (10, 5),
-        (30, 0),
-        (30, 15),
-        (40, 0),
-    ] {
-        check::<32>(workers, previous);
-        check::<256>(workers, previous);
+    for workers in [2, 3, 10, 30, 40] {
+        check::<32>(workers);
+        check::<256>(workers);
     }
 }
 
 #[test]
 fn events_wait_under_three_seconds_beside_a_full_or_stopping_worker() {
     for seed in 0..10 {
-        for (workers, previous, is_draining) in [
-            (2, 0, false),
-            (3, 0, false),
-            (3, 0, true),
-            (3, 1, false),
-            (3, 2, false),
-            (3, 2, true),
-        ] {
-            let mut fleet: Fleet<256> = Fleet::of(&releases(workers, previous), seed);
+        for (workers, is_draining) in [(2, false), (3, false), (3, true)] {
+            let mut fleet: Fleet<256> = Fleet::of(workers, seed);
             fleet.occupy_first();
             fleet.workers[0].is_draining = is_draining;
             (0..200).for_each(|_| fleet.publish(0));
             fleet.run(6_000);
-            // A worker of release 0.4.0 takes more than an equal share of the lanes only when it finds them free for
-            // the second time, so events wait longer.
-            let limit: u64 = if previous > 0 { 5_000 } else { 2_600 };
             assert!(
-                fleet.p95() <= limit,
-                "{} ms, seed {seed}, {previous} of {workers}",
+                fleet.p95() <= 2_600,
+                "{} ms, seed {seed}, {workers} workers",
                 fleet.p95()
             );
         }
@@ -298,7 +233,7 @@ fn events_wait_under_three_seconds_beside_a_full_or_stopping_worker() {
 
 #[test]
 fn a_worker_gets_its_share_back_after_a_long_call() {
-    let mut fleet: Fleet<256> = Fleet::of(&releases(3, 0), 1);
+    let mut fleet: Fleet<256> = Fleet::of(3, 1);
     fleet.occupy_first();
     fleet.run(5_000);
     let epoch: i64 = fleet.epoch;
@@ -311,7 +246,7 @@ fn a_worker_gets_its_share_back_after_a_long_call() {
 #[test]
 fn lanes_that_return_after_a_long_call_do_not_stay_free_for_a_long_poll() {
     for seed in 0..10 {
-        let mut fleet: Fleet<256> = Fleet::of(&releases(2, 0), seed);
+        let mut fleet: Fleet<256> = Fleet::of(2, seed);
         fleet.poll_interval = 8_000;
         fleet.run(seed * 700);
         fleet.occupy_first();
@@ -331,11 +266,10 @@ fn lanes_that_return_after_a_long_call_do_not_stay_free_for_a_long_poll() {
 
 #[test]
 fn lanes_do_not_move_while_all_workers_are_full() {
-    for (workers, previous, lasts) in [(2, 0, 5_000), (3, 1, 2_000), (10, 0, 5_000), (10, 5, 8_000)]
-    {
+    for (workers, lasts) in [(2, 5_000), (3, 2_000), (10, 5_000), (10, 8_000)] {
         // The backlog arrives either in a balanced fleet, or after a busy worker has given away its idle lanes.
         for has_yielded in [false, true] {
-            let mut fleet: Fleet<256> = Fleet::of(&releases(workers, previous), 7);
+            let mut fleet: Fleet<256> = Fleet::of(workers, 7);
             if has_yielded {
                 fleet.occupy_first();
                 fleet.run(55_000);
@@ -345,7 +279,7 @@ fn lanes_do_not_move_while_all_workers_are_full() {
             fleet.run(40_000);
             let (epoch, started) = (fleet.epoch, fleet.waits.len());
             fleet.run(40_000);
-            let case: String = format!("{previous} of {workers}, {lasts} ms, {has_yielded}");
+            let case: String = format!("{workers} workers, {lasts} ms, {has_yielded}");
             let expected = if has_yielded { epoch } else { balanced };
             assert_eq!(fleet.epoch, expected, "{case}");
             let calls = (fleet.waits.len() - started) as u64;
@@ -355,10 +289,11 @@ fn lanes_do_not_move_while_all_workers_are_full() {
 }
 
 /// The 95th percentile of the wait when calls arrive at random, at 70% of the fleet's capacity.
-fn wait_at_random(releases: &[Release], lasts: u64) -> u64 {
-    let mut fleet: Fleet<256> = Fleet::of(releases, 3);
+fn wait_at_random(yields: bool, lasts: u64) -> u64 {
+    let mut fleet: Fleet<256> = Fleet::of(10, 3);
+    fleet.yields = yields;
     while fleet.waits.len() < 1_000 {
-        if fleet.below(lasts * 10) < releases.len() as u64 * TICK * 7 {
+        if fleet.below(lasts * 10) < fleet.workers.len() as u64 * TICK * 7 {
             fleet.publish(lasts);
         }
         fleet.run(TICK);
@@ -370,8 +305,8 @@ fn wait_at_random(releases: &[Release], lasts: u64) -> u64 {
 #[test]
 fn yielding_shortens_the_waits_behind_long_calls_and_costs_short_ones_little() {
     for (lasts, percent) in [(2_000, 125), (10_000, 60)] {
-        let before: u64 = wait_at_random(&[Release::Previous; 10], lasts);
-        let now: u64 = wait_at_random(&[Release::Current; 10], lasts);
+        let before: u64 = wait_at_random(false, lasts);
+        let now: u64 = wait_at_random(true, lasts);
         assert!(
             now * 100 <= before * percent,
             "calls of {lasts} ms: {now} ms against {before} ms"

@@ -89,7 +89,7 @@ pub use options::{
 
 use crate::background::{detach, timeout};
 use crate::delegate::delegate;
-use crate::optional_steps::{Goal, require_indexes};
+use crate::optional_steps::Goal;
 use crate::precompile::{boxed, outlined, precompile};
 use inner::Inner;
 
@@ -149,30 +149,6 @@ impl MongoStore {
     /// If the future is dropped, the next `setup` continues.
     pub async fn complete_setup(&self) -> Result<()> {
         boxed(self.inner.setup(Goal::Complete)).await
-    }
-
-    /// Finalizes a schema upgrade, so that older releases of relaybus can no longer start on these collections. The
-    /// database records the minimum schema version that a release must support, and this call raises that minimum.
-    /// Release 0.2.0 can still start afterwards, because it does not check the minimum on MongoDB.
-    ///
-    /// Finalizing is optional. Once you have finalized, you cannot roll back to an older release. The call runs `setup`
-    /// first, and checks that no worker of an older release is running. It cannot detect processes that only publish
-    /// events, so make sure that you have upgraded those first.
-    ///
-    /// # Errors
-    /// `RELAYBUS_CONFIGURATION` if the store is not set up, has lost an index, or a worker of an older release is
-    /// running. The call can also fail with any error that `setup` returns.
-    ///
-    /// # Cancel safety
-    /// Dropping the future never leaves the upgrade partly finalized. You can safely call this method again.
-    pub async fn finalize_upgrade(&self) -> Result<()> {
-        // Check first that the collections exist. With a mistyped database name or prefix, the setup below would
-        // otherwise create an empty store, and this call would finalize that one.
-        self.verify().await?;
-        require_indexes(&self.inner.missing_index_names().await?)?;
-        self.complete_setup().await?;
-        crate::revision::require_no_older_session(self, self.inner.session_revisions()).await?;
-        self.inner.raise_minimum_reader().await
     }
 
     /// Returns the database that contains the store's collections.
@@ -257,11 +233,8 @@ impl EventStore for MongoStore {
     fn capabilities(&self) -> Capabilities {
         let mut capabilities = Capabilities::none();
         capabilities.durable = true;
-        capabilities.parks_keys = true;
         capabilities.scheduling = self.inner.options.scheduling;
         capabilities.timers = self.inner.options.timers;
-        capabilities.erases_payloads = true;
-        capabilities.ends_pauses_alone = true;
         capabilities.several_processes = true;
         capabilities.completion_history = self.inner.options.history;
         capabilities.concurrent_writers = true;
@@ -383,14 +356,6 @@ impl EventStore for MongoStore {
         Ok(Some(
             outlined!(self.inner.wakeups.watch(server, wake)).await,
         ))
-    }
-
-    async fn require_revision(&self, feature: &'static str) -> Result<()> {
-        let recorded = self.inner.session_revisions();
-        outlined!(crate::revision::warn_about_older_sessions(
-            self, recorded, feature
-        ))
-        .await
     }
 
     async fn close(&self) -> Result<()> {

@@ -175,30 +175,6 @@ impl PostgresStore {
         self.with_address(outlined!(self.inner.setup(Goal::Complete)).await)
     }
 
-    /// Finalizes a schema upgrade, so that older releases of relaybus can no longer start on these tables. The database
-    /// records the minimum schema version that a release must support, and this call raises that minimum.
-    ///
-    /// Finalizing is optional. Once you have finalized, you cannot roll back to an older release. The call runs `setup`
-    /// first, and checks that no worker of an older release is running. It cannot detect processes that only publish
-    /// events, so make sure that you have upgraded those first. Finally, it drops an index that only older releases
-    /// use.
-    ///
-    /// # Errors
-    /// `RELAYBUS_CONFIGURATION` if the store is not set up, has lost an index, or a worker of an older release is
-    /// running. The call can also fail with any error that `setup` returns.
-    ///
-    /// # Cancel safety
-    /// Dropping the future can at most leave the unused index behind. You can safely call this method again.
-    pub async fn finalize_upgrade(&self) -> Result<()> {
-        // Check first that the store exists. With a mistyped schema name or table prefix, `complete_setup` would
-        // otherwise create an empty store, and this call would finalize that one.
-        self.verify().await?;
-        self.with_address(Box::pin(self.inner.require_recorded_indexes()).await)?;
-        Box::pin(self.complete_setup()).await?;
-        crate::revision::require_no_older_session(self, self.inner.session_revisions()).await?;
-        self.with_address(Box::pin(self.inner.finalize()).await)
-    }
-
     /// Returns the name and SQL of every statement that the store sends, so that tests can check their query plans.
     #[doc(hidden)]
     #[must_use]
@@ -252,22 +228,16 @@ impl EventStore for PostgresStore {
         "postgres"
     }
 
-    #[allow(deprecated, reason = "older programs read `isolation_levels`")]
     fn capabilities(&self) -> Capabilities {
         let mut capabilities = Capabilities::none();
         capabilities.durable = true;
-        capabilities.parks_keys = true;
         capabilities.scheduling = self.inner.builder.scheduling;
         capabilities.timers = self.inner.builder.timers;
-        capabilities.erases_payloads = true;
-        capabilities.ends_pauses_alone = true;
         capabilities.several_processes = true;
         capabilities.completion_history = self.inner.builder.history;
         capabilities.concurrent_writers = true;
         capabilities.reports_commits = self.inner.wakeups.receives_notifications();
-        capabilities.validates_in_watch = true;
         capabilities.strictest_isolation = Some(IsolationLevel::Serializable);
-        capabilities.isolation_levels = true;
         capabilities.handler_transactions = Some(self.inner.pool_quotas.max_handlers);
         capabilities.handle_advice = Some(
             "To use a client other than sqlx 0.9, pass its pool to `PostgresStore::transactions_on`",
@@ -397,19 +367,6 @@ impl EventStore for PostgresStore {
         Ok(Some(
             outlined!(wakeups::watch(&self.inner.wakeups, wake)).await?,
         ))
-    }
-
-    async fn require_revision(&self, feature: &'static str) -> Result<()> {
-        self.with_address(outlined!(self.inner.require_additions(feature)).await)?;
-        let read = || self.inner.session_revisions();
-        if outlined!(crate::revision::all_sessions_are_current(self, read)).await? {
-            return Ok(());
-        }
-        let recorded = self.inner.session_revisions();
-        outlined!(crate::revision::warn_about_older_sessions(
-            self, recorded, feature
-        ))
-        .await
     }
 
     async fn close(&self) -> Result<()> {

@@ -307,7 +307,6 @@ statements! {
         lock_for_hand_over;
         hand_over;
         record_session;
-        raise_minimum_reader;
         row_security;
         lagging_sequences;
         all_lagging_sequences = lagging_sequences + thorough;
@@ -332,43 +331,24 @@ statements! {
     }
 }
 
-/// The store's SQL statements, in one set for each state of the schema. It dereferences to the set that matches the
-/// tables.
-///
-/// The tables of release 0.2.0 lack the *additions*: the objects for optional features, such as subscriptions and
-/// parked keys, which [`Step::Addition`](super::schema::Step) creates. The set for those tables (`plain`) works on
-/// upgraded tables too, so it is used until the store has seen the additions. The set can change at any time, so a
-/// statement must take the same binds in both.
+/// The store's SQL statements. It dereferences to the set that matches the tables. The set can change at any time, so
+/// a statement must take the same binds in both.
 #[derive(Debug)]
 pub(super) struct Statements {
-    plain: Sql,
-    /// The statements for a schema that has the objects for optional features, such as subscriptions and parked keys.
-    /// They include the `{#revised}` sections of the SQL templates.
-    revised: Sql,
-    /// The statements for a schema that also has the objects for priorities, tenants and rate limits. They include the
-    /// `{#revised}` and `{#queues}` sections of the SQL templates, and are built when the store finds those objects.
+    usual: Sql,
+    /// The statements for a schema that has the objects for priorities, tenants and rate limits. They include the
+    /// `{#queues}` sections of the SQL templates, and are built when the store finds those objects.
     queued: OnceLock<Sql>,
-    has_additions: AtomicBool,
     has_detected: AtomicBool,
 }
 
 impl Statements {
     pub(super) fn new(names: &Names, history: bool) -> Self {
         Self {
-            plain: Sql::new(&templates(names, history, &[])),
-            revised: Sql::new(&templates(names, history, &["revised"])),
-            has_additions: AtomicBool::new(false),
-            has_detected: AtomicBool::new(false),
+            usual: Sql::new(&templates(names, history, &[])),
             queued: OnceLock::new(),
+            has_detected: AtomicBool::new(false),
         }
-    }
-
-    pub(super) fn has_additions(&self) -> bool {
-        self.has_additions.load(Ordering::Acquire)
-    }
-
-    pub(super) fn set_has_additions(&self, has_additions: bool) {
-        self.has_additions.store(has_additions, Ordering::Release);
     }
 
     pub(super) fn set_detected(&self) {
@@ -383,11 +363,10 @@ impl Statements {
     /// is known to have the columns for that.
     pub(super) fn use_queues(&self, names: &Names, history: bool) {
         self.queued
-            .get_or_init(|| Sql::new(&templates(names, history, &["revised", "queues"])));
+            .get_or_init(|| Sql::new(&templates(names, history, &["queues"])));
     }
 
-    /// Returns whether the store has checked at least once if the schema has the objects for optional features, such as
-    /// subscriptions and parked keys. Until then, it assumes that they are missing.
+    /// Whether the store has looked for the queue columns and the SQL functions. Until then, it uses neither.
     pub(super) fn has_detected(&self) -> bool {
         self.has_detected.load(Ordering::Acquire)
     }
@@ -397,11 +376,7 @@ impl Deref for Statements {
     type Target = Sql;
 
     fn deref(&self) -> &Sql {
-        if self.has_additions() {
-            self.queued.get().unwrap_or(&self.revised)
-        } else {
-            &self.plain
-        }
+        self.queued.get().unwrap_or(&self.usual)
     }
 }
 
@@ -433,7 +408,7 @@ mod tests {
             prefix: "bus_".to_owned(),
         };
         for history in [false, true] {
-            let templates = templates(&names, history, &["revised", "queues"]);
+            let templates = templates(&names, history, &["queues"]);
             let sql = Sql::new(&templates);
             let all = sql.all();
             assert_eq!(templates.unused(all.iter().map(|(_, one)| *one)), [""; 0]);

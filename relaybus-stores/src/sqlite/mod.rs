@@ -196,28 +196,6 @@ impl SqliteStore {
         Ok(reader)
     }
 
-    /// Finalizes a schema upgrade, so that older releases of relaybus can no longer start on these tables. The database
-    /// records the minimum schema version that a release must support, and this call raises that minimum.
-    ///
-    /// Finalizing is optional. Once you have finalized, you cannot roll back to an older release. The call runs `setup`
-    /// first, and checks that no worker of an older release is running. It cannot detect processes that only publish
-    /// events, so make sure that you have upgraded those first.
-    ///
-    /// # Errors
-    /// `RELAYBUS_CONFIGURATION` if the store is not set up or a worker of an older release is running. The call can
-    /// also fail with any error that `setup` returns.
-    ///
-    /// # Cancel safety
-    /// Dropping the future never leaves the upgrade partly finalized. You can safely call this method again.
-    pub async fn finalize_upgrade(&self) -> Result<()> {
-        // Verify first: with a mistyped path or table prefix, `setup` would create an empty store, and this call would
-        // finalize that one.
-        self.verify().await?;
-        self.setup().await?;
-        crate::revision::require_no_older_session(self, self.inner.session_revisions()).await?;
-        self.inner.raise_minimum_reader().await
-    }
-
     /// Returns how many calls the store has sent to SQLite so far. For tests only.
     #[doc(hidden)]
     #[must_use]
@@ -358,22 +336,17 @@ impl EventStore for SqliteStore {
         "sqlite"
     }
 
-    #[allow(deprecated, reason = "older programs read `isolation_levels`")]
     fn capabilities(&self) -> Capabilities {
         let mut capabilities = Capabilities::none();
         capabilities.durable = true;
-        capabilities.parks_keys = true;
         capabilities.scheduling = self.inner.builder.scheduling;
         capabilities.timers = self.inner.builder.timers;
-        capabilities.erases_payloads = true;
-        capabilities.ends_pauses_alone = true;
         capabilities.rejects_stray_writes = true;
         capabilities.several_processes = true;
         capabilities.completion_history = self.inner.sql.history();
         capabilities.reports_commits = self.inner.can_watch;
         // SQLite runs write transactions one at a time, which satisfies every isolation level.
         capabilities.strictest_isolation = Some(IsolationLevel::Serializable);
-        capabilities.isolation_levels = true;
         capabilities
     }
 
@@ -521,14 +494,6 @@ impl EventStore for SqliteStore {
         )
         .await;
         Ok(Some(wakeups::watch(watchers, path, wake, detector)))
-    }
-
-    async fn require_revision(&self, feature: &'static str) -> Result<()> {
-        let recorded = self.inner.session_revisions();
-        outlined!(crate::revision::warn_about_older_sessions(
-            self, recorded, feature
-        ))
-        .await
     }
 
     async fn close(&self) -> Result<()> {

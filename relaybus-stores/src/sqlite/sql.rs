@@ -79,7 +79,6 @@ statements! {
     Setup {
         connection_state;
         end_backfill;
-        finalize;
         old_deliveries;
         old_errors;
         own_tables;

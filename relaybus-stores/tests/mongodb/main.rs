@@ -20,8 +20,6 @@ mod counters;
 mod crashes;
 mod data;
 mod fail_points;
-#[path = "../shared/finalize.rs"]
-mod finalize;
 mod kit;
 #[path = "../shared/lanes.rs"]
 mod lanes;

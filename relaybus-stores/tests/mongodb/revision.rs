@@ -1,4 +1,4 @@
-//! The schema revision: collections of the previous release, of a newer one, and finalizing an upgrade.
+//! The schema revision: collections of an older release and of a newer one.
 
 use mongodb::bson::{Document, doc};
 use relaybus::store::EventStore;
@@ -29,7 +29,11 @@ async fn setup_adds_a_missing_schema_revision() {
     collection(&store, "relaybus_meta").drop().await.unwrap();
     store.verify().await.unwrap();
     tokio::try_join!(store.setup(), store.setup(), store.setup()).unwrap();
-    assert_eq!(marker(&store).await, (3, 5));
+    assert_eq!(marker(&store).await, (5, 5));
+
+    set(&store, doc! { "version": 3_i64 }).await;
+    store.setup().await.unwrap();
+    assert_eq!(marker(&store).await, (5, 5));
 }
 
 #[tokio::test]
@@ -41,8 +45,6 @@ async fn setup_succeeds_without_privileges_on_the_schema_revision_document() {
     });
     store.setup().await.unwrap();
     store.verify().await.unwrap();
-    let error = store.finalize_upgrade().await.unwrap_err().to_string();
-    assert!(error.contains("record the schema revision"), "{error}");
 
     proxy.heal();
     collection(&store, "relaybus_meta").drop().await.unwrap();
@@ -52,7 +54,7 @@ async fn setup_succeeds_without_privileges_on_the_schema_revision_document() {
 
 /// `setup` leaves the newer schema unchanged.
 #[tokio::test]
-async fn a_newer_schema_revision_is_accepted_until_the_upgrade_is_finalized() {
+async fn a_newer_schema_revision_is_accepted_until_it_raises_the_minimum_reader() {
     let place = Place::new();
     let store = place.store().await;
     set(&store, doc! { "revision": 9_i64 }).await;
@@ -63,28 +65,11 @@ async fn a_newer_schema_revision_is_accepted_until_the_upgrade_is_finalized() {
     store.db().run_command(create).await.unwrap();
     store.setup().await.unwrap();
     store.verify().await.unwrap();
-    assert_eq!(marker(&store).await, (3, 9));
+    assert_eq!(marker(&store).await, (5, 9));
 
     set(&store, doc! { "version": 9_i64 }).await;
     for rejected in [store.setup().await, store.verify().await] {
         let error = rejected.unwrap_err().to_string();
         assert!(error.contains("upgrade the program"), "{error}");
     }
-}
-
-#[tokio::test]
-async fn only_sessions_of_older_releases_prevent_finalizing_an_upgrade() {
-    let place = Place::new();
-    let store = place.store().await;
-    let sessions = collection(&store, "relaybus_sessions");
-    crate::finalize::only_older_sessions_prevent_it(
-        &*store,
-        async || store.finalize_upgrade().await,
-        async || {
-            let forget = sessions.update_many(doc! {}, doc! { "$unset": { "rv": 1 } });
-            forget.await.unwrap();
-        },
-        async || marker(&store).await.0,
-    )
-    .await;
 }

@@ -117,7 +117,6 @@ async fn no_session_opens_without_the_lane_ownership_index() {
         .await
         .unwrap();
     says(&store.verify().await.unwrap_err(), "`app_outbox`");
-    says(&store.finalize_upgrade().await.unwrap_err(), "`app_outbox`");
     store.setup().await.unwrap();
     collection(&store, "app_sessions")
         .drop_index("own")
@@ -154,11 +153,9 @@ async fn startup_does_not_wait_for_purge_and_admin_indexes_to_be_built() {
     store.db().run_command(drop).await.unwrap();
     let admin = store.operate().unwrap();
     let shown = admin.database_problems(at(0)).await.unwrap().remove(0);
-    let rejected = store.finalize_upgrade().await.unwrap_err();
     for name in lost.into_iter().chain(["history"]) {
         let name = format!("relaybus_outbox.{name}");
         assert!(shown.headline.contains(&name), "{shown:?}");
-        says(&rejected, &name);
     }
 
     let hold_builds = async |mode: &str| {
@@ -203,5 +200,4 @@ async fn startup_does_not_wait_for_purge_and_admin_indexes_to_be_built() {
     store.complete_setup().await.unwrap();
     store.db().run_command(hinted).await.unwrap();
     assert_eq!(admin.database_problems(at(0)).await.unwrap(), []);
-    store.finalize_upgrade().await.unwrap();
 }

@@ -35,8 +35,6 @@ mod detached_batching;
 #[path = "../shared/early_ends.rs"]
 mod early_ends;
 mod ended_transactions;
-#[path = "../shared/finalize.rs"]
-mod finalize;
 #[cfg(unix)]
 mod full_pooler;
 mod guards;

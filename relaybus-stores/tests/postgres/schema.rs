@@ -163,7 +163,6 @@ async fn a_store_that_is_not_set_up_says_so() {
     let store = schema.builder().build().unwrap();
     let error = store.verify().await.unwrap_err();
     assert!(error.to_string().contains("call `setup`"), "{error}");
-    store.finalize_upgrade().await.unwrap_err();
     let error = store.statistics(at(0)).await.unwrap_err();
     assert!(error.to_string().contains("call `setup`"), "{error}");
     store.close().await.unwrap();
@@ -312,12 +311,12 @@ async fn concurrent_setups_upgrade_older_tables_in_place() {
     old.setup().await.unwrap();
     old.verify().await.unwrap();
     assert_eq!(revision(&mut connection, &schema).await, REVISION + 2);
-    let finalize = format!(
+    let lock_out = format!(
         "UPDATE {}.relaybus_meta SET value = {} WHERE name = 'version'",
         schema.name,
         REVISION + 2
     );
-    run(&mut connection, finalize).await;
+    run(&mut connection, lock_out).await;
     for rejected in [old.setup().await, old.verify().await] {
         let error = rejected.unwrap_err().to_string();
         assert!(error.contains("upgrade the program"), "{error}");

@@ -14,7 +14,8 @@ struct Note {}
 
 /// Takes the tables back to those of release 0.2.0.
 const WITHOUT_ADDITIONS: &str = "DROP TABLE @subscriptions; DROP SEQUENCE @subscriptions_version; DROP FUNCTION @publish; \
-    ALTER TABLE @events DROP due_at; ALTER TABLE @deliveries DROP parked; DELETE FROM @meta WHERE name IN ('revision', 'subscriptions')";
+    ALTER TABLE @events DROP due_at; ALTER TABLE @deliveries DROP parked; DELETE FROM @meta WHERE name IN ('revision', 'subscriptions'); \
+    UPDATE @meta SET value = 3 WHERE name = 'version'";
 
 #[tokio::test]
 async fn a_publisher_checks_for_new_subscriptions_after_waiting_for_its_key() {
@@ -59,7 +60,7 @@ async fn a_publisher_checks_for_new_subscriptions_after_waiting_for_its_key() {
 
 /// The role has privileges only on the objects that existed before the upgrade, and cannot run DDL.
 #[tokio::test]
-async fn a_running_publisher_starts_using_subscriptions_after_a_schema_upgrade() {
+async fn old_tables_are_rejected_until_an_upgrade_which_copies_the_privileges() {
     let desk = Desk::new().await;
     let (schema, role) = (&desk.schema.name, format!("api_{}", desk.schema.name));
     desk.run(&format!(
@@ -73,13 +74,8 @@ async fn a_running_publisher_starts_using_subscriptions_after_a_schema_upgrade()
         RelayBus::builder(store.build().unwrap()).setup_store(false)
     };
     let api = restricted().build().unwrap();
-    api.start().await.unwrap();
-    api.publish_detached(Note {}).delay("1h").await.unwrap();
-    api.publish_detached(Note {})
-        .id("1")
-        .key("k")
-        .await
-        .unwrap();
+    let error = api.publish_detached(Note {}).await.unwrap_err();
+    assert!(error.to_string().contains("call `setup`"), "{error}");
     let handler = Handler::raw("h", [Note::TYPE], |_, _| async {});
     let worker = restricted()
         .durable_subscriptions(true)

@@ -16,11 +16,14 @@ use crate::log::Warnings;
 
 const DROP_INDEXES: &str = "DROP INDEX @deliveries_moved, @deliveries_failing, @deliveries_dead_kinds, @deliveries_dead_order";
 /// Removes the revision from `meta`, because release 0.2.0 does not record one.
-const NO_REVISION: &str = "DELETE FROM @meta WHERE name = 'revision'";
+const NO_REVISION: &str =
+    "DELETE FROM @meta WHERE name = 'revision'; UPDATE @meta SET value = 3 WHERE name = 'version'";
 /// A transaction that has read the deliveries, and keeps its snapshot.
 const LONG_READER: &str = "BEGIN ISOLATION LEVEL REPEATABLE READ; SELECT count(*) FROM @deliveries";
 const DUMP: &str = "BEGIN ISOLATION LEVEL REPEATABLE READ; SET application_name = 'the dump'; SELECT FROM @events, @deliveries";
-const REVISION_4: &str = "DROP INDEX @events_age, @sessions_expiry, @deliveries_returned; UPDATE @meta SET value = 4 WHERE name = 'revision'";
+const REVISION_4: &str = "DROP INDEX @events_age, @sessions_expiry, @deliveries_returned; UPDATE @meta SET value = 4 WHERE name IN ('revision', 'version')";
+/// The index that `events_age` replaces.
+const BRIN: &str = "CREATE INDEX relaybus_events_created ON @events USING brin (created_at)";
 /// The timeout that fails a test if startup is blocked by an open transaction.
 const HUNG: Duration = Duration::from_secs(60);
 const BUILDING: &str = "wait_event = 'virtualxid' AND query LIKE 'CREATE INDEX CONCURRENTLY%'";
@@ -112,7 +115,7 @@ async fn a_long_reader_delays_the_upgrade_but_not_publishers() {
 
     end(reader).await;
     setup.await.unwrap().unwrap();
-    assert_eq!(marker(&desk, "version").await, 3);
+    assert_eq!(marker(&desk, "version").await, 5);
     assert_eq!(marker(&desk, "revision").await, 5);
     assert_eq!(indexes(&desk).await, (12, 0));
     let filled = "SELECT count(*) FROM @deliveries WHERE updated_at IS NOT NULL";
@@ -126,7 +129,7 @@ async fn a_long_reader_delays_the_upgrade_but_not_publishers() {
 async fn an_index_build_does_not_block_the_startup_of_other_stores() {
     let _alone = ONE_AT_A_TIME.lock().await;
     let desk = Desk::new().await;
-    desk.run(&format!("{DROP_INDEXES}; {NO_REVISION}")).await;
+    desk.run(&format!("{DROP_INDEXES}; {REVISION_4}")).await;
     let reader = desk.run(LONG_READER).await;
     let setup = start_setup(&desk);
     desk.until(1, BUILDING).await;
@@ -148,7 +151,7 @@ async fn an_index_build_does_not_block_the_startup_of_other_stores() {
     ))
     .await;
     setup.await.unwrap().unwrap_err();
-    assert_eq!(indexes(&desk).await.0, 8);
+    assert_eq!(indexes(&desk).await.0, 7);
     end(reader).await;
     // The other store continues the upgrade by itself.
     await_revision_5(&desk).await;
@@ -203,18 +206,15 @@ async fn a_database_dump_does_not_block_startup() {
 }
 
 #[tokio::test]
-async fn startup_does_not_wait_for_optional_columns_or_the_scheduling_index() {
+async fn startup_does_not_wait_for_the_scheduling_index() {
     let _alone = ONE_AT_A_TIME.lock().await;
     let desk = Desk::new().await;
-    desk.run(&format!("{REVISION_4}; {NO_REVISION}; DROP TABLE @subscriptions; DROP SEQUENCE IF EXISTS @subscriptions_version")).await;
-    let dump = desk.run(DUMP).await;
-    timeout(HUNG, desk.store.setup()).await.unwrap().unwrap();
+    desk.run(REVISION_4).await;
     desk.publish("e", None, "h").await;
     let report = desk
         .run("BEGIN ISOLATION LEVEL REPEATABLE READ; SELECT 1")
         .await;
-    end(dump).await;
-    desk.store.require_revision("a feature").await.unwrap();
+    timeout(HUNG, desk.store.setup()).await.unwrap().unwrap();
     desk.until(1, BUILDING).await;
 
     let scheduling = desk.schema.builder().scheduling(true).build().unwrap();
@@ -270,17 +270,16 @@ async fn an_index_that_a_migration_tool_is_committing_is_kept() {
     assert_eq!(number(&desk, oid).await, built);
 }
 
-/// Also checks that the index is reported and rebuilt.
 #[tokio::test]
-async fn a_missing_index_prevents_finalizing_an_upgrade() {
+async fn a_missing_index_is_reported_and_rebuilt() {
     let _alone = ONE_AT_A_TIME.lock().await;
     let desk = Desk::new().await;
     let builder = desk.schema.builder().completion_history(true);
     let store = builder.scheduling(true).build().unwrap();
     store.complete_setup().await.unwrap();
     let definitions = async || -> Vec<(String, String)> {
-        // The other indexes belong to constraints, or have been replaced.
-        let text = "SELECT indexname::text, indexdef FROM pg_indexes WHERE schemaname = $1 AND indexname !~ '(key|created)$' ORDER BY 1";
+        // The other indexes belong to constraints.
+        let text = "SELECT indexname::text, indexdef FROM pg_indexes WHERE schemaname = $1 AND indexname !~ 'key$' ORDER BY 1";
         let query = sqlx::query_as(text).bind(&desk.schema.name);
         query.fetch_all(store.pool()).await.unwrap()
     };
@@ -295,15 +294,13 @@ async fn a_missing_index_prevents_finalizing_an_upgrade() {
                 .await;
         }
         let shown = problems(&store).await;
-        let rejected = store.finalize_upgrade().await.unwrap_err().to_string();
         for (name, _) in &before {
-            assert!(shown.contains(name) && rejected.contains(name), "{name}");
+            assert!(shown.contains(name), "{name}");
         }
         store.complete_setup().await.unwrap();
         assert_eq!(problems(&store).await, "");
         assert_eq!(definitions().await, before);
     }
-    assert_eq!(marker(&desk, "version").await, 3);
 }
 
 #[tokio::test]
@@ -369,7 +366,8 @@ async fn a_worker_runs_on_the_previous_schema_without_write_access_to_the_meta_t
     let desk = Desk::new().await;
     let (schema, role) = (&desk.schema.name, format!("run_{}", desk.schema.name));
     desk.run(&format!(
-        "{NO_REVISION}; CREATE ROLE {role} LOGIN; GRANT USAGE ON SCHEMA {schema} TO {role};
+        "UPDATE @meta SET value = 3 WHERE name = 'version'; {BRIN};
+         CREATE ROLE {role} LOGIN; GRANT USAGE ON SCHEMA {schema} TO {role};
          GRANT SELECT, INSERT, UPDATE, DELETE ON ALL TABLES IN SCHEMA {schema} TO {role};
          GRANT USAGE ON ALL SEQUENCES IN SCHEMA {schema} TO {role};
          REVOKE INSERT, UPDATE, DELETE ON @meta FROM {role}"
@@ -388,45 +386,38 @@ async fn a_worker_runs_on_the_previous_schema_without_write_access_to_the_meta_t
     desk.run(&format!("GRANT INSERT, UPDATE ON @meta TO {role}"))
         .await;
     store.complete_setup().await.unwrap();
-    assert_eq!(marker(&desk, "revision").await, 5);
+    assert_eq!(marker(&desk, "version").await, 5);
     store.close().await.unwrap();
     desk.run(&format!("DROP OWNED BY {role}; DROP ROLE {role}"))
         .await;
 }
 
 #[tokio::test]
-async fn only_sessions_of_older_releases_prevent_finalizing_an_upgrade() {
+async fn ended_sessions_leave_no_record_of_their_revision() {
     let desk = Desk::new().await;
-    crate::finalize::only_older_sessions_prevent_it(
-        &desk.store,
-        async || desk.store.finalize_upgrade().await,
-        async || {
-            drop(
-                desk.run("DELETE FROM @meta WHERE name LIKE 'session:%'")
-                    .await,
-            )
-        },
-        async || marker(&desk, "version").await,
-    )
-    .await;
+    Worker::new(&desk.store, &["h"], at(0))
+        .await
+        .close(at(0))
+        .await;
     Worker::new(&desk.store, &["h"], at(0)).await;
     let records = "SELECT count(*) FROM @meta WHERE name LIKE 'session:%'";
-    assert_eq!(number(&desk, records).await, 1, "ended sessions leave none");
+    assert_eq!(number(&desk, records).await, 1);
 }
 
 #[tokio::test]
-async fn an_obsolete_index_is_dropped_only_when_the_upgrade_is_finalized() {
+async fn a_replaced_index_is_dropped_only_once_its_replacement_is_valid() {
     let _alone = ONE_AT_A_TIME.lock().await;
-    let desk: Desk = Desk::new().await;
-    desk.run(REVISION_4).await;
-    let valid: &str = "SELECT count(*) FROM pg_index WHERE indisvalid
-        AND indexrelid IN (to_regclass('@events_age'), to_regclass('@sessions_expiry'))";
-    let replaced: &str = "SELECT count(to_regclass('@events_created'))";
-    desk.store.verify().await.unwrap();
-    desk.store.complete_setup().await.unwrap();
-    assert_eq!(number(&desk, valid).await, 2);
-    assert_eq!(number(&desk, replaced).await, 1);
-    desk.store.finalize_upgrade().await.unwrap();
-    desk.run(&desk.schema.builder().schema_sql().unwrap()).await;
+    let desk = Desk::new().await;
+    let replaced = "SELECT count(to_regclass('@events_created'))";
     assert_eq!(number(&desk, replaced).await, 0);
+    desk.run(&format!("{REVISION_4}; {BRIN}")).await;
+    let dump = desk.run(DUMP).await;
+    let setup = start_setup(&desk);
+    desk.until(1, BUILDING).await;
+    let usable = "SELECT count(*) FROM pg_index WHERE indisvalid AND indexrelid = to_regclass('@events_created')";
+    assert_eq!(number(&desk, usable).await, 1);
+    end(dump).await;
+    setup.await.unwrap().unwrap();
+    assert_eq!(number(&desk, replaced).await, 0);
+    assert_eq!(problems(&desk.store).await, "");
 }

@@ -2,12 +2,10 @@
 
 mod fleet {
     use std::sync::Arc;
-    use std::time::Duration;
 
     use relaybus::store::EventStore;
-    use relaybus::store::{HandlerLoad, TurnRequest};
     use relaybus_servers::wait::until;
-    use relaybus_testing::store_suite::kit::{Worker, at, handler};
+    use relaybus_testing::store_suite::kit::{Worker, at};
     use sqlx::AssertSqlSafe;
 
     use crate::kit::{Schema, SchemaFactory, builder, connect};
@@ -38,39 +36,6 @@ mod fleet {
             .fetch_all(&mut connect().await)
             .await
             .unwrap()
-    }
-
-    #[tokio::test]
-    async fn an_older_version_worker_gets_a_busy_workers_lanes_only_when_idle() {
-        let schema: Schema = Schema::new();
-        let store = Arc::new(schema.builder().build().unwrap());
-        store.setup().await.unwrap();
-        let mut full = Worker::open(&store, &["h"], at(0)).await;
-        let loads = [HandlerLoad::new(
-            handler("h"),
-            Some(Duration::from_secs(600)),
-        )];
-        let mut request: TurnRequest<'_> = TurnRequest::new(at(1));
-        (request.sweep, request.loads) = (true, &loads);
-        let mut old = Worker::open(&store, &["h"], at(0)).await;
-        for _ in 0..3 {
-            old.turn(&[], 1, 1, at(1)).await.unwrap();
-            full.turn(&[], 1, 1, at(1)).await.unwrap();
-        }
-        for (in_flight, left) in [("{7}", 128), ("{}", 0)] {
-            let as_before: String = format!(
-                "UPDATE {}.relaybus_sessions SET handlers = handlers[1:1], in_flight = '{in_flight}' WHERE no = 2",
-                schema.name
-            );
-            sqlx::raw_sql(AssertSqlSafe(as_before))
-                .execute(&mut connect().await)
-                .await
-                .unwrap();
-            for _ in 0..4 {
-                full.send(&request).await.unwrap();
-            }
-            assert_eq!(lanes(&schema).await, [left, 128]);
-        }
     }
 
     #[tokio::test]

@@ -26,8 +26,6 @@ mod deleted_rows;
 mod early_ends;
 mod faults;
 mod files;
-#[path = "../shared/finalize.rs"]
-mod finalize;
 mod kit;
 #[allow(dead_code, reason = "some of these cases need a store with lanes")]
 #[path = "../shared/lanes.rs"]

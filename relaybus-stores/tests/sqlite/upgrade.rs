@@ -94,12 +94,7 @@ async fn querying_a_missing_file_creates_no_files() {
     let folder = tempfile::tempdir().unwrap();
     let store = open(&folder.path().join("typo.db")).await;
     let asked = store.operate().unwrap().queues(Counting::Bounded, at(0));
-    let finalized = store.finalize_upgrade().await.unwrap_err();
-    for error in [
-        store.verify().await.unwrap_err(),
-        asked.await.unwrap_err(),
-        finalized,
-    ] {
+    for error in [store.verify().await.unwrap_err(), asked.await.unwrap_err()] {
         assert!(error.to_string().contains("does not exist"), "{error}");
     }
     store.close().await.unwrap();
@@ -155,7 +150,7 @@ async fn unknown_columns_and_indexes_are_accepted_only_with_a_newer_schema_revis
     let store = open(&path).await;
     store.setup().await.unwrap();
     assert_eq!(number(&path, REVISION).await, 10);
-    assert_eq!(number(&path, MINIMUM_READER).await, 3);
+    assert_eq!(number(&path, MINIMUM_READER).await, 5);
     let batch = fresh(1, 3, |_| Some("k".to_owned()), at(0));
     store.append_alone(&batch).await.unwrap();
     let mut worker = Worker::new(&store, at(0)).await;
@@ -168,19 +163,17 @@ async fn unknown_columns_and_indexes_are_accepted_only_with_a_newer_schema_revis
 }
 
 #[tokio::test]
-async fn only_sessions_of_older_releases_prevent_finalizing_an_upgrade() {
+async fn setup_raises_the_minimum_reader_and_ended_sessions_leave_no_record() {
     let folder = tempfile::tempdir().unwrap();
     let path = folder.path().join("bus.db");
     let store = open(&path).await;
     store.setup().await.unwrap();
-    let forget = "DELETE FROM relaybus_meta WHERE name LIKE 'session:%'";
-    crate::finalize::only_older_sessions_prevent_it(
-        &store,
-        async || store.finalize_upgrade().await,
-        async || execute(&path, forget.to_owned()).await,
-        async || number(&path, MINIMUM_READER).await,
-    )
-    .await;
+    let lower = "UPDATE relaybus_meta SET value = '3' WHERE name = 'schema_version'";
+    execute(&path, lower.to_owned()).await;
+    store.setup().await.unwrap();
+    assert_eq!(number(&path, MINIMUM_READER).await, 5);
+    let ended = Worker::new(&store, at(0)).await;
+    store.close_session(ended.session, at(0)).await.unwrap();
     Worker::new(&store, at(0)).await;
     let records = "SELECT count(*) FROM relaybus_meta WHERE name LIKE 'session:%'";
     assert_eq!(number(&path, records).await, 1, "ended sessions leave none");

@@ -10,19 +10,6 @@ use relaybus::store::{
 use super::StoreFactory;
 use super::kit::{Rig, again, append_in, at, begin, buried, event, handler};
 
-// Release 0.1.0 had these cases in this module.
-#[doc(hidden)]
-pub use super::{
-    instances::{
-        a_durable_store_survives_its_instance, a_store_describes_itself, a_watch_reports_commits,
-        closing_twice_is_fine, setup_is_idempotent, several_instances_share_their_data,
-    },
-    requeue::{
-        a_requeued_delivery_starts_over, only_dead_deliveries_are_requeued,
-        requeueing_twice_changes_nothing,
-    },
-};
-
 /// Checks that the store's statistics count the deliveries by status.
 pub async fn statistics_count_by_status<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;

@@ -2,7 +2,7 @@
 //! named test case.
 //!
 //! A case is an async function that is generic over a [`StoreFactory`], and [`store_contract!`](crate::store_contract)
-//! generates one test for each case. The cases are grouped into modules by subject, and [`kit`] contains their shared
+//! generates one test for each case. Any release may add, rename or remove cases. [`kit`] contains their shared
 //! helpers. [`store_cases!`](crate::store_cases) lists all cases, and a test in this crate checks that the list is
 //! complete.
 //!
@@ -30,32 +30,55 @@
     reason = "contract cases are tests: a failed expectation is their result"
 )]
 
+#[doc(hidden)]
 pub mod admin;
+#[doc(hidden)]
 pub mod append;
+#[doc(hidden)]
 pub mod claim;
+#[doc(hidden)]
 pub mod complete_in;
+#[doc(hidden)]
 pub mod dropped;
 mod factory;
+#[doc(hidden)]
 pub mod fidelity;
+#[doc(hidden)]
 pub mod history;
+#[doc(hidden)]
 pub mod identity;
+#[doc(hidden)]
 pub mod inbox;
+#[doc(hidden)]
 pub mod instances;
 pub mod kit;
+#[doc(hidden)]
 pub mod lease;
+#[doc(hidden)]
 pub mod operate;
+#[doc(hidden)]
 pub mod order;
+#[doc(hidden)]
 pub mod purge;
+#[doc(hidden)]
 pub mod races;
+#[doc(hidden)]
 pub mod requeue;
 mod run;
+#[doc(hidden)]
 pub mod runs;
+#[doc(hidden)]
 pub mod settle;
+#[doc(hidden)]
 pub mod starvation;
+#[doc(hidden)]
 pub mod subscriptions;
 mod table;
+#[doc(hidden)]
 pub mod time;
+#[doc(hidden)]
 pub mod timers;
+#[doc(hidden)]
 pub mod transactions;
 
 pub use factory::StoreFactory;

@@ -9,10 +9,6 @@ use relaybus::store::{
 use super::StoreFactory;
 use super::kit::{LEASE, LOOKS, Rig, after_the_lease, again, at, event, handler, ids, sorted_ids};
 
-// The name of this case in release 0.1.0.
-#[doc(hidden)]
-pub use self::a_clock_that_goes_back_holds_nothing_up as a_clock_that_goes_back_loses_nothing;
-
 /// Checks that due deliveries stay due, and are claimed once, when the clock jumps backward. A delayed delivery waits
 /// until the clock reaches its due time.
 pub async fn a_clock_that_goes_back_holds_nothing_up<F: StoreFactory>(f: &F) {

@@ -13,15 +13,6 @@ use relaybus::store::{
 use super::StoreFactory;
 use super::kit::{Rig, Worker, append_in, at, begin, event, ids, sorted_ids};
 
-// Release 0.1.0 had these cases in this module.
-#[doc(hidden)]
-pub use super::complete_in::{
-    a_rolled_back_complete_in_changes_nothing, a_run_is_completed_by_transactions,
-    a_takeover_after_complete_in_charges_the_next_element,
-    a_takeover_and_a_commit_exclude_each_other, complete_in_applies_once, complete_in_is_fenced,
-    complete_in_takes_effect_with_the_commit, inspect_tells_what_became_of_a_lease,
-};
-
 /// Checks that all events that a committed transaction appended are delivered.
 pub async fn a_committed_append_is_delivered<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
@@ -240,7 +231,7 @@ pub async fn a_transaction_knows_its_own_ids<F: StoreFactory>(f: &F) {
 /// level instead of ignoring it.
 pub async fn isolation_levels_are_kept_or_refused<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
-    let strictest = rig.store().capabilities().effective_isolation();
+    let strictest = rig.store().capabilities().strictest_isolation;
     let mut expected = 1;
     for level in [
         IsolationLevel::ReadCommitted,

@@ -23,10 +23,13 @@
     reason = "contract cases are tests: a failed expectation is their result"
 )]
 
+#[doc(hidden)]
 pub mod connection;
 mod factory;
 pub mod kit;
+#[doc(hidden)]
 pub mod receiving;
+#[doc(hidden)]
 pub mod sending;
 mod table;
 

@@ -9,12 +9,12 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::SeqCst};
 use std::time::Duration;
 
 use relaybus::admin::NeedKind;
-use relaybus::bus::RelayBusBuilder;
+use relaybus::bus::{RelayBusBuilder, RetentionOptions};
 use relaybus::clock::{Timestamp, VirtualClock};
 use relaybus::recurring::{CatchUp, Cron, Recurring, cron};
 use relaybus::store::operate::AdminStore;
 use relaybus::store::{EventStore, forward_store};
-use relaybus::{Envelope, Event, Handler, MemoryStore, RelayBus, RetentionOptions};
+use relaybus::{Envelope, Event, Handler, MemoryStore, RelayBus};
 use relaybus_testing::fault::{Fault, FaultPlan, FaultyStore, Op};
 use relaybus_testing::{FakeClock, Recorder, published};
 

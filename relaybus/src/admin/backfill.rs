@@ -35,7 +35,7 @@ use crate::handler_id::HandlerId;
 use crate::reports::{HOUR, INTERVAL};
 use crate::store::operate::{Change, EventSearch, Pause, PauseTarget, Record};
 use crate::store::subscriptions::{EventSummary, Subscription, SubscriptionChange};
-use crate::store::{EventStore, MAX_PAGE, announce, stable_hash};
+use crate::store::{MAX_PAGE, announce, stable_hash};
 
 /// The longest wait for workers to notice the pause.
 const MAX_PAUSE_WAIT: Duration = Duration::from_secs(30);
@@ -262,15 +262,12 @@ impl Admin {
             Stage::Scanned => {
                 progress.stage = Stage::None;
                 progress.uncounted += u64::from(progress.owns_pause);
-                if !progress.owns_pause {
-                    NOTHING
-                } else if self.store.capabilities().ends_pauses_alone {
+                if progress.owns_pause {
                     return Ok(NextChange::Subscription(SubscriptionChange::EndPause(
                         target,
                     )));
-                } else {
-                    Change::Resume(target)
                 }
+                NOTHING
             }
             _ => {
                 self.require_only_backfill(handler, &progress.plan).await?;

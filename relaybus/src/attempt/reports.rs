@@ -36,14 +36,8 @@ pub(super) fn started(
     let now = engine.now().before(ago);
     for claimed in deliveries {
         spec.meter.waited(now.since(claimed.lease.due_at), weight);
-        let attempt = claimed.info();
-        #[allow(deprecated, reason = "older observers read the deprecated fields")]
         let report = HandlerStarted {
-            handler: attempt.handler,
-            event_type: &claimed.event.event_type,
-            event_id: &claimed.event.id,
-            route: attempt.is_route(),
-            attempt,
+            attempt: claimed.info(),
             latency: now.since(claimed.event.occurred_at),
             stored_latency: now.since(claimed.stored_at),
         };
@@ -68,14 +62,8 @@ pub(super) fn finished(
         spec.meter.handled();
     }
     let Some(started) = started else { return };
-    let attempt = claimed.info();
-    #[allow(deprecated, reason = "older observers read the deprecated fields")]
     let report = HandlerFinished {
-        handler: attempt.handler,
-        event_type: &claimed.event.event_type,
-        event_id: &claimed.event.id,
-        route: attempt.is_route(),
-        attempt,
+        attempt: claimed.info(),
         duration: engine.clock.monotonic().saturating_sub(started.at),
         error,
     };

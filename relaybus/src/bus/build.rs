@@ -12,8 +12,8 @@ use crate::catalog::{check_routes, declare_wire_types};
 use crate::clock::SystemClock;
 use crate::dispatch::{ProcessDispatchers, Shared};
 use crate::engine::{
-    BusOptions, Engine, Given, Handlers, RetainPayloads, StoreAnswers, StoreTime, Surroundings,
-    assemble, is_left_out, unknown_names,
+    BusOptions, Engine, Given, Handlers, StoreAnswers, StoreTime, Surroundings, assemble,
+    is_left_out, unknown_names,
 };
 use crate::error::{Error, Result};
 use crate::event::EventIds;
@@ -73,14 +73,6 @@ impl<S: EventStore> RelayBusBuilder<S> {
         ];
         faults.extend(listed.into_iter().flatten().map(Error::configuration));
         faults.extend(self.retry.validate("retry of the bus").err());
-        if options.retention.payloads != RetainPayloads::All
-            && !self.store.capabilities().erases_payloads
-        {
-            faults.push(Error::configuration(format!(
-                "the {} store cannot erase payloads: remove the retention option `payloads`",
-                self.store.name()
-            )));
-        }
         faults.extend(unknown_names(&options.left_out));
         take_rejected(&mut self.given, &mut faults);
         faults

@@ -257,13 +257,6 @@ impl<S: EventStore> RelayBusBuilder<S> {
         self
     }
 
-    /// The former name of [`RelayBusBuilder::handler`].
-    #[doc(hidden)]
-    #[deprecated(since = "0.3.0", note = "renamed to `handler`")]
-    pub fn subscribe(self, handler: Handler) -> Self {
-        self.handler(handler)
-    }
-
     /// Registers a handler for each event of the catalog `C` (an enum of events). `handlers` must implement the trait
     /// that `#[catalog]` generates for `C`. Each method of that trait becomes a handler with the id
     /// `<prefix>.on_<event>`, where the prefix comes from `options`. The bus stores `handlers` as shared state, looked
@@ -275,17 +268,6 @@ impl<S: EventStore> RelayBusBuilder<S> {
     {
         self.provide_once(handlers)
             .with_given(options.given::<C>(C::ENTRIES))
-    }
-
-    /// The former name of [`RelayBusBuilder::catalog_handlers`].
-    #[doc(hidden)]
-    #[deprecated(since = "0.3.0", note = "renamed to `catalog_handlers`")]
-    pub fn subscribe_catalog<C, T>(self, handlers: Arc<T>, options: CatalogOptions) -> Self
-    where
-        C: HandledBy<T>,
-        T: Send + Sync + 'static,
-    {
-        self.catalog_handlers::<C, T>(handlers, options)
     }
 
     /// Like [`RelayBusBuilder::catalog_handlers`], but for the catalog's transactional handler trait. Each method
@@ -302,22 +284,6 @@ impl<S: EventStore> RelayBusBuilder<S> {
     {
         self.provide_once(handlers)
             .with_given(options.given::<C>(C::ENTRIES))
-    }
-
-    /// The former name of [`RelayBusBuilder::catalog_handlers_in_transaction`].
-    #[doc(hidden)]
-    #[deprecated(since = "0.3.0", note = "renamed to `catalog_handlers_in_transaction`")]
-    pub fn subscribe_catalog_in_transaction<C, T, H>(
-        self,
-        handlers: Arc<T>,
-        options: CatalogOptions,
-    ) -> Self
-    where
-        C: HandledBy<T, InTransaction<H>>,
-        T: Send + Sync + 'static,
-        S::Family: Lends<H>,
-    {
-        self.catalog_handlers_in_transaction::<C, T, H>(handlers, options)
     }
 
     /// Declares that this service produces or consumes the events of a catalog (an enum of events). `start` then checks
@@ -476,17 +442,6 @@ impl<S: EventStore> RelayBusBuilder<S> {
     pub fn keys_from_payloads(mut self, enabled: bool) -> Self {
         self.options.keys_from_payloads = Some(enabled);
         self
-    }
-
-    /// The former name of [`RelayBusBuilder::receive_from`].
-    #[doc(hidden)]
-    #[deprecated(since = "0.3.0", note = "renamed to `receive_from`")]
-    pub fn subscription<D: Into<String>>(
-        self,
-        transport: impl Into<String>,
-        destinations: impl IntoIterator<Item = D>,
-    ) -> Self {
-        self.receive_from(transport, destinations)
     }
 }
 

@@ -290,8 +290,6 @@ impl Lifecycle {
             engine.store.verify().await?;
         }
         self.check_global_limits()?;
-        self.check_parking().await?;
-        self.check_older_workers().await?;
         engine.asked_now().await?;
         engine.reload_subscriptions().await?;
         self.warn().await?;
@@ -309,10 +307,9 @@ impl Lifecycle {
         let dispatches = engine.options.dispatcher.enabled && !engine.handlers.by_id.is_empty();
         let mut watch = None;
         if dispatches {
-            let validates = engine.store.capabilities().validates_in_watch;
             match engine.store.watch(engine.wake_dispatchers.clone()).await {
                 Ok(guard) => watch = guard,
-                Err(error @ Error::Configuration { .. }) if validates => return Err(error),
+                Err(error @ Error::Configuration { .. }) => return Err(error),
                 // Without wake-ups the poll finds everything.
                 Err(error) => engine.observers.failure(Stage::Watch, &error),
             }
@@ -380,45 +377,6 @@ impl Lifecycle {
             ))),
             _ => Ok(()),
         }
-    }
-
-    /// Rejects a parking handler on a store that would release its keys.
-    async fn check_parking(&self) -> Result<()> {
-        let (store, handlers) = (&self.engine.store, &self.engine.handlers);
-        let Some(spec) = handlers.by_id.values().find(|spec| spec.parks()) else {
-            return Ok(());
-        };
-        if !store.capabilities().parks_keys {
-            return Err(Error::configuration(format!(
-                "handler `{}` sets `on_dead` to `park`, which the store `{}` does not support: remove the option, or use a store with the capability `parks_keys`",
-                spec.id,
-                store.name()
-            )));
-        }
-        store.require_revision("`on_dead = \"park\"`").await
-    }
-
-    /// Warns if workers of an older release would ignore a feature of this bus.
-    async fn check_older_workers(&self) -> Result<()> {
-        let engine = &self.engine;
-        if engine
-            .handlers
-            .by_id
-            .values()
-            .any(|spec| spec.is_scheduled())
-        {
-            engine
-                .store
-                .require_revision("priorities, tenants and rate limits")
-                .await?;
-        }
-        if engine.sealer.is_some() {
-            engine.store.require_revision("sealed payloads").await?;
-        }
-        if engine.erases_payloads() {
-            engine.store.require_revision("erased payloads").await?;
-        }
-        Ok(())
     }
 
     /// Says in the log what looks like a mistake.

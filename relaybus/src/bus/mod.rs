@@ -9,7 +9,7 @@ mod boxed;
 mod build;
 mod builder;
 mod closure;
-mod error_probe;
+pub(crate) mod error_probe;
 mod health;
 mod lifecycle;
 mod missed_events;
@@ -17,7 +17,7 @@ mod receive;
 #[cfg(feature = "cron")]
 mod recurring;
 mod reporter;
-mod scope;
+pub(crate) mod scope;
 mod stop;
 mod subscribing;
 mod supervise;
@@ -36,14 +36,8 @@ pub use crate::engine::{
 };
 pub use builder::RelayBusBuilder;
 pub use closure::Handler;
-#[allow(deprecated, reason = "the name is re-exported, not used")]
-pub use closure::Subscribe;
-#[doc(hidden)]
-pub use error_probe::ErrorProbe;
 pub use health::{Health, HealthStatus, OverdueHandler};
 pub use scope::TransactionScope;
-#[doc(hidden)]
-pub use scope::{rerun_transaction, run_transaction, run_transaction_at};
 pub use stop::StopResult;
 pub use transaction::{BusTransaction, IsSerializationFailure, Work};
 

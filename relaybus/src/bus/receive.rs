@@ -47,7 +47,6 @@ impl Receive for Engine {
                         }),
                     Err(error) => Err(error),
                 };
-                #[allow(deprecated, reason = "older observers read the deprecated fields")]
                 let report = ReceiveFinished {
                     transport,
                     system: self.system_of(transport),
@@ -55,8 +54,6 @@ impl Receive for Engine {
                     event: &received.event,
                     duration,
                     outcome,
-                    source: &received.event.source,
-                    headers: &received.event.headers,
                 };
                 self.observers.call(Interest::RECEIVE, |observer| {
                     observer.receive_finished(&report)

@@ -82,8 +82,6 @@ pub(super) async fn subscribe(engine: &Engine, since: Option<Timestamp>) -> Resu
     if !is_subscribing(engine) {
         return Ok(());
     }
-    let feature = "durable subscriptions";
-    engine.store.require_revision(feature).await?;
     warn_about_default_ids(engine);
     register(engine, since).await
 }

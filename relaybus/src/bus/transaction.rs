@@ -344,7 +344,7 @@ async fn open<S: EventStore>(
     level: Option<IsolationLevel>,
     contended_keys: &[u64],
 ) -> Result<S::Transaction> {
-    let strictest = store.capabilities().effective_isolation();
+    let strictest = store.capabilities().strictest_isolation;
     if level > strictest {
         let name = store.name();
         return Err(Error::configuration(

@@ -93,19 +93,6 @@ pub use view::{CatalogView, SubsetBatch, SubsetView};
 pub(crate) use wire::declare_wire_types;
 pub use wire::wire_types;
 
-// Release 0.1.0 exported these names from this module, so they stay.
-#[doc(hidden)]
-pub use crate::{
-    __private::{
-        ByCatalog, CatalogEntry, CatalogId, CatalogTable, ContractPart, TypeTable, add_member,
-        arguments, arguments_in, belongs, catalog_slots, consumed_slots, consumes, decode_as,
-        distinct, distinct_wire, entries, handled_slots, ids, not_in_catalog,
-    },
-    event::HashedType,
-    registry::EntryGroup,
-    transport::{ApplyWireTypes, WireType},
-};
-
 use crate::envelope::{Envelope, RawPayload};
 use crate::error::Result;
 use crate::publish::EventBatch;

@@ -4,9 +4,9 @@
 //! performs I/O.
 
 mod event_type;
-mod hashed_type;
+pub(crate) mod hashed_type;
 mod id;
-mod key;
+pub(crate) mod key;
 mod new_ids;
 mod payload_reader;
 mod scheduling;
@@ -15,11 +15,11 @@ mod taken_types;
 pub use crate::envelope::RawPayload;
 pub use crate::headers::Headers;
 pub use event_type::EventType;
-pub use hashed_type::HashedType;
+pub(crate) use hashed_type::HashedType;
 pub(crate) use hashed_type::fnv1a;
 pub(crate) use hashed_type::{RustName, same, type_name_of};
 pub use id::EventId;
-pub use key::{KeyValue, OrderingKey, key_of};
+pub use key::{KeyValue, OrderingKey};
 pub(crate) use new_ids::EventIds;
 pub(crate) use payload_reader::PayloadReader;
 pub use scheduling::{PRIORITY_HEADER, Priority, Scheduling, TENANT_HEADER, TENANT_LENGTH};
@@ -120,6 +120,7 @@ pub trait Event: Serialize + DeserializeOwned + Send + Sync + 'static {
 
 /// Calls `function` with `event`. Generated code uses this so that the compiler can infer the parameter type of a
 /// closure in an `#[event(..)]` attribute.
+#[doc(hidden)]
 pub fn apply<'e, T, A>(event: &'e T, function: impl FnOnce(&'e T) -> A) -> A {
     function(event)
 }
@@ -128,6 +129,7 @@ pub fn apply<'e, T, A>(event: &'e T, function: impl FnOnce(&'e T) -> A) -> A {
 ///
 /// # Errors
 /// Returns the validation function's error.
+#[doc(hidden)]
 pub fn validated<E: Into<BoxError>>(answer: Result<(), E>) -> Result<(), BoxError> {
     answer.map_err(Into::into)
 }

@@ -239,10 +239,7 @@ impl EventStore for MemoryStore {
             completion_history: self.shared.lock().completion_history,
             concurrent_writers: true,
             reports_commits: true,
-            parks_keys: true,
             scheduling: true,
-            erases_payloads: true,
-            ends_pauses_alone: true,
             timers: self.shared.timers.get().is_some(),
             ..Capabilities::none()
         }

@@ -1,4 +1,4 @@
-//! The report types that observer hooks receive, one per hook. New fields may be added, but none are removed.
+//! The report types that observer hooks receive, one per hook.
 
 use std::fmt;
 use std::time::Duration;
@@ -7,7 +7,7 @@ use super::{AttemptInfo, Stage};
 use crate::clock::Timestamp;
 use crate::envelope::{Envelope, RawPayload};
 use crate::error::{Error, ErrorInfo};
-use crate::event::{EventId, EventType, Headers};
+use crate::event::EventType;
 use crate::registry::HandlerId;
 use crate::store::Statistics;
 use crate::store::operate::Queue;
@@ -54,18 +54,6 @@ pub struct HandlerStarted<'a> {
     pub latency: Duration,
     /// Time since the event was stored.
     pub stored_latency: Duration,
-    /// The id of the handler, or of the route that sends the event to a broker.
-    #[deprecated(since = "0.3.0", note = "use `attempt.handler`")]
-    pub handler: &'a HandlerId,
-    /// The type of the event.
-    #[deprecated(since = "0.3.0", note = "use `attempt.event.event_type`")]
-    pub event_type: &'a EventType,
-    /// The id of the event.
-    #[deprecated(since = "0.3.0", note = "use `attempt.event.id`")]
-    pub event_id: &'a EventId,
-    /// Whether the attempt belongs to a route, which sends the event to a broker, rather than to a handler.
-    #[deprecated(since = "0.3.0", note = "use `attempt.is_route()`")]
-    pub route: bool,
 }
 
 /// A report of a slow attempt: a handler or route that has been running for longer than the bus's configured lease
@@ -100,18 +88,6 @@ pub struct HandlerFinished<'a> {
     pub duration: Duration,
     /// The error, if the attempt failed.
     pub error: Option<&'a Error>,
-    /// The id of the handler, or of the route that sends the event to a broker.
-    #[deprecated(since = "0.3.0", note = "use `attempt.handler`")]
-    pub handler: &'a HandlerId,
-    /// The type of the event.
-    #[deprecated(since = "0.3.0", note = "use `attempt.event.event_type`")]
-    pub event_type: &'a EventType,
-    /// The id of the event.
-    #[deprecated(since = "0.3.0", note = "use `attempt.event.id`")]
-    pub event_id: &'a EventId,
-    /// Whether the attempt belongs to a route, which sends the event to a broker, rather than to a handler.
-    #[deprecated(since = "0.3.0", note = "use `attempt.is_route()`")]
-    pub route: bool,
 }
 
 /// The result of sending an event to a broker, passed to [`Observer::transport_sent`](super::Observer::transport_sent).
@@ -147,12 +123,6 @@ pub struct ReceiveFinished<'a> {
     pub duration: Duration,
     /// The result of storing the received event: accepted, duplicate or ignored. If storing failed, this is the error.
     pub outcome: Result<ReceiveOutcome, &'a Error>,
-    /// The service that published the event.
-    #[deprecated(since = "0.3.0", note = "use `event.source`")]
-    pub source: &'a str,
-    /// The headers of the event.
-    #[deprecated(since = "0.3.0", note = "use `event.headers`")]
-    pub headers: &'a Headers,
 }
 
 impl fmt::Debug for ReceiveFinished<'_> {

@@ -7,11 +7,11 @@
 mod backfill;
 mod batch;
 mod consumable;
-mod entry;
+pub(crate) mod entry;
 mod extract;
 mod global_limits;
 mod list;
-mod output;
+pub(crate) mod output;
 mod state;
 
 pub use crate::engine::HandlerCall;
@@ -20,16 +20,11 @@ pub use backfill::Backfill;
 pub(crate) use batch::DecodedBatch;
 pub use batch::Payloads;
 pub use consumable::Consumable;
-pub use entry::{
-    CallFn, Consumer, ConsumerOptions, Consumers, DecodeFn, Entry, EntryGroup, LentBy, Order,
-    SetTimeout, check, decode_any, linked,
-};
+pub(crate) use entry::{CallFn, ConsumerOptions, DecodeFn, SetTimeout, decode_any};
+pub use entry::{Consumer, Entry, LentBy, Order, linked};
 pub use extract::{FromDelivery, Handle, Needs, Part, Parts, Payload, SameEvent};
 pub(crate) use global_limits::{GlobalLimits, Rate};
 pub use list::HandlerList;
-pub use output::{HandlerError, HandlerOutput, boxed};
+pub(crate) use output::boxed;
+pub use output::{HandlerError, HandlerOutput};
 pub use state::{State, States};
-
-// Release 0.1.0 called this trait `Handler`.
-#[doc(hidden)]
-pub use entry::Consumer as Handler;

@@ -37,6 +37,9 @@
 /// To intercept every async operation, write `forward_store!(inner, through call, except name)`. Each operation
 /// then goes through the wrapper's method `call`, which receives the operation's name and its future:
 /// `async fn call<T>(&self, operation: &'static str, work: impl Future<Output = Result<T>>) -> Result<T>`.
+///
+/// A wrapper with its own `Family` or `subscription_store` reloads the subscriptions on a second connection, without a
+/// timeout. Do not publish through one behind a pooler that can run out of server connections.
 #[doc(hidden)]
 #[macro_export]
 macro_rules! __forward_store {
@@ -105,7 +108,6 @@ macro_rules! __store_operations {
             called {
                 setup() -> ();
                 verify() -> ();
-                require_revision(feature: &'static str) -> ();
                 append_alone(batch: &'a $crate::store::AppendBatch) -> $crate::store::Appended;
                 inspect(lease: &'a $crate::store::Lease) -> $crate::store::LeaseState;
                 list_deliveries(query: &'a $crate::store::DeliveryQuery, now: $crate::clock::Timestamp)
@@ -214,7 +216,6 @@ macro_rules! __unless_own {
     (subscription_store [subscription_store $($more:ident)*] $code:tt) => {};
     (subscriptions_in [subscriptions_in $($more:ident)*] $code:tt) => {};
     (__server_time_in [__server_time_in $($more:ident)*] $code:tt) => {};
-    (require_revision [require_revision $($more:ident)*] $code:tt) => {};
     (share [share $($more:ident)*] $code:tt) => {};
     (is_serialization_failure [is_serialization_failure $($more:ident)*] $code:tt) => {};
     (fault_in [fault_in $($more:ident)*] $code:tt) => {};

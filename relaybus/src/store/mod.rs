@@ -5,6 +5,11 @@
 //! methods work on batches. The contract test suite in `relaybus-testing` defines the required behaviour, and every
 //! store passes it unchanged.
 //!
+//! **This interface is not stable.** Any release may change the traits and types that stores implement, including those
+//! in [`operate`], [`queues`], [`subscriptions`] and [`timers`]. The changelog then gives the upgrade step. What
+//! applications use stays compatible: [`EventStore`] as a bound, its `setup`, and the types that the bus and
+//! [`crate::admin`] take or return.
+//!
 //! A store only does storage. The bus adds tracing, timeouts, validation and retries around each call. A store uses
 //! the timestamps that the bus passes in, with one exception: if its server has a clock that all workers share, the
 //! store reports that time ([`EventStore::server_time`]) and, on request, uses it to timestamp events
@@ -67,7 +72,7 @@
 //!
 //! # Parked keys
 //!
-//! A store with [`Capabilities::parks_keys`] has one exception to invariant 4. When a session dead-letters a keyed
+//! Invariant 4 has one exception. When a session dead-letters a keyed
 //! delivery of a handler in [`SessionRequest::parking`], the dead letter is *parked*.
 //!
 //! **Invariant:** no claim returns a delivery that is later than a parked dead letter with the same handler and key.
@@ -154,7 +159,7 @@ use std::future::Future;
 use std::sync::Arc;
 
 use crate::clock::Timestamp;
-use crate::error::{Error, Result};
+use crate::error::Result;
 use crate::event::EventId;
 
 /// The optional features that a store supports. The store contract tests in `relaybus-testing` read these values, and
@@ -173,23 +178,13 @@ pub struct Capabilities {
     /// Whether the store detects events that an application commits in its own transaction, in this process or another
     /// one. If `true`, the store wakes dispatchers after such a commit, through [`EventStore::watch`].
     pub reports_commits: bool,
-    /// Not public API. Whether a configuration error of [`EventStore::watch`] makes `start` fail.
-    #[doc(hidden)]
-    pub validates_in_watch: bool,
     /// The strictest isolation level that [`EventStore::begin`] accepts. It also accepts all weaker levels.
     pub strictest_isolation: Option<IsolationLevel>,
     /// The maximum number of handler transactions that can be open at once, if the store has such a limit. When the
     /// limit is reached, other transactional handlers wait for one of those transactions to end.
     pub handler_transactions: Option<usize>,
-    /// The store honours [`SessionRequest::parking`], which [`OnDead::Park`](crate::OnDead::Park) needs.
-    pub parks_keys: bool,
     /// The store keeps [queues] and rate limits, which event priorities and tenants need.
     pub scheduling: bool,
-    /// The store implements [`EventStore::erase_payloads`] and [`EventStore::unerased_events`].
-    pub erases_payloads: bool,
-    /// The store applies [`SubscriptionChange::EndPause`](subscriptions::SubscriptionChange::EndPause). Without it, the
-    /// end of a backfill also ends the handler's rate limits.
-    pub ends_pauses_alone: bool,
     /// The store keeps [timers], and they are enabled.
     pub timers: bool,
     /// After one of the store's transactions has ended early, no write through it can commit.
@@ -197,19 +192,11 @@ pub struct Capabilities {
     /// A sentence that the bus adds to its error when a handler takes a transaction type that the store does not
     /// provide.
     pub handle_advice: Option<&'static str>,
-    /// Whether [`EventStore::begin`] accepts every isolation level. When this is `true`, it takes
-    /// precedence over `strictest_isolation`.
-    #[deprecated(
-        since = "0.3.0",
-        note = "set `strictest_isolation`, and read `effective_isolation()`"
-    )]
-    pub isolation_levels: bool,
 }
 
 impl Capabilities {
     /// Returns capabilities with no features enabled. Set the fields for the features that the store supports.
     #[must_use]
-    #[allow(deprecated, reason = "every field needs a value")]
     pub const fn none() -> Self {
         Self {
             durable: false,
@@ -217,29 +204,12 @@ impl Capabilities {
             completion_history: false,
             concurrent_writers: false,
             reports_commits: false,
-            validates_in_watch: false,
             strictest_isolation: None,
             handler_transactions: None,
-            parks_keys: false,
             scheduling: false,
-            erases_payloads: false,
-            ends_pauses_alone: false,
             timers: false,
             rejects_stray_writes: false,
             handle_advice: None,
-            isolation_levels: false,
-        }
-    }
-
-    /// Returns the strictest isolation level that the store accepts. The result takes into account both the
-    /// `strictest_isolation` field and the deprecated `isolation_levels` field.
-    #[must_use]
-    #[allow(deprecated, reason = "older stores set only the deprecated field")]
-    pub const fn effective_isolation(&self) -> Option<IsolationLevel> {
-        if self.isolation_levels && self.strictest_isolation.is_none() {
-            Some(IsolationLevel::Serializable)
-        } else {
-            self.strictest_isolation
         }
     }
 }
@@ -522,19 +492,10 @@ pub trait EventStore: Send + Sync + 'static {
     ///
     /// Events whose ids a bus generated appear in the order in which that bus published them. The order of other
     /// ids depends on the store.
-    ///
-    /// # Errors
-    /// The default implementation returns `RELAYBUS_CONFIGURATION`.
     fn list_events<'a>(
         &'a self,
         query: &'a EventQuery,
-    ) -> impl Future<Output = Result<EventPage>> + Send + 'a {
-        let _ = query;
-        std::future::ready(Err(Error::configuration(format!(
-            "the {} store cannot list events: implement `EventStore::list_events` for it",
-            self.name()
-        ))))
-    }
+    ) -> impl Future<Output = Result<EventPage>> + Send + 'a;
 
     /// Makes dead letters pending again and resets their attempt counts. Returns one result per id. Deliveries that
     /// are not dead letters are left unchanged.
@@ -601,32 +562,17 @@ pub trait EventStore: Send + Sync + 'static {
     /// An event with a pending or processing delivery is never erased, even if that delivery is added concurrently.
     /// The exception is a concurrent requeue of a dead letter that the request does not keep, which may have the same
     /// result as a requeue after the call.
-    ///
-    /// # Errors
-    /// The default implementation returns `RELAYBUS_CONFIGURATION`.
     fn erase_payloads<'a>(
         &'a self,
         request: &'a EraseRequest<'a>,
-    ) -> impl Future<Output = Result<u64>> + Send + 'a {
-        let _ = request;
-        std::future::ready(Err(Error::configuration(format!(
-            "the {} store cannot erase payloads: implement `EventStore::erase_payloads` for it",
-            self.name()
-        ))))
-    }
+    ) -> impl Future<Output = Result<u64>> + Send + 'a;
 
     /// Returns one page of the events that have not been erased, in any stable order. `after` is `None` for the first
     /// page, or the cursor of the previous one. Each call reads a bounded number of events.
-    ///
-    /// The default returns an empty page.
     fn unerased_events<'a>(
         &'a self,
         after: Option<&'a str>,
-    ) -> impl Future<Output = Result<operate::Page<EventId>>> + Send + 'a {
-        let _ = after;
-        let (items, next) = (Vec::new(), None);
-        std::future::ready(Ok(operate::Page { items, next }))
-    }
+    ) -> impl Future<Output = Result<operate::Page<EventId>>> + Send + 'a;
 
     /// Returns the store's current time, if it has a clock that workers on different machines share. The bus then
     /// uses that clock. Sessions also receive this time in [`Turn::store_time`].
@@ -642,6 +588,9 @@ pub trait EventStore: Send + Sync + 'static {
     ///
     /// Returns `None` if the store cannot report commits. The bus then checks for deliveries after each of its own
     /// commits, and finds all others by polling.
+    ///
+    /// # Errors
+    /// `RELAYBUS_CONFIGURATION` makes `start` fail. After any other error, the bus polls.
     fn watch(&self, wake: WakeUp) -> impl Future<Output = Result<Option<WatchGuard>>> + Send;
 
     /// Returns the interface through which [`Admin`](crate::admin::Admin) queries and changes the store.
@@ -658,16 +607,6 @@ pub trait EventStore: Send + Sync + 'static {
     /// of other processes when it publishes. A store that wraps another one must therefore forward this method.
     fn subscription_store(&self) -> Option<&dyn subscriptions::SubscriptionStore> {
         None
-    }
-
-    /// Checks that the store's schema supports an optional feature. `start` calls this for each enabled feature that
-    /// earlier releases do not know, and `feature` names it in messages. The store should log a warning if workers of
-    /// such a release are running.
-    ///
-    /// The default accepts every feature.
-    fn require_revision(&self, feature: &'static str) -> impl Future<Output = Result<()>> + Send {
-        let _ = feature;
-        std::future::ready(Ok(()))
     }
 
     /// Returns the count of buses that use this store and its clones, if the store can be cloned. A stopping bus

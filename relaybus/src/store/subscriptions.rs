@@ -180,7 +180,6 @@ pub enum SubscriptionChange {
     Deliver(HandlerId, Vec<EventId>),
     /// Deletes pending deliveries, which all belong to one handler. A delivery that a worker has claimed is skipped.
     DiscardPending(Vec<Delivery>),
-    /// Removes the pause that has exactly this target, and keeps the handler's rate limits. Only a store with
-    /// [`Capabilities::ends_pauses_alone`](super::Capabilities::ends_pauses_alone) receives this change.
+    /// Removes the pause that has exactly this target, and keeps the handler's rate limits.
     EndPause(PauseTarget),
 }

@@ -132,7 +132,7 @@ impl Capabilities {
     pub(crate) fn timer_transaction(&self, lock_timeout: Option<Duration>) -> TransactionOptions {
         TransactionOptions {
             isolation: self
-                .effective_isolation()
+                .strictest_isolation
                 .map(|_| IsolationLevel::ReadCommitted),
             budget: Some(TRANSACTION_TIMEOUT),
             lock_timeout,

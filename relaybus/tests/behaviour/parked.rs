@@ -148,24 +148,6 @@ async fn a_dead_letter_caused_by_a_worker_crash_parks_its_key() {
     assert_eq!(seen.count(), 0);
 }
 
-#[tokio::test(start_paused = true)]
-async fn startup_fails_if_a_handler_needs_parking_and_the_store_does_not_support_it() {
-    let store = Probe::new(MemoryStore::new());
-    store.set_capabilities(|capabilities| capabilities.parks_keys = false);
-    let bus = builder(store)
-        .handler(ledger(&Seen::default()))
-        .build()
-        .unwrap();
-    let error = bus.start().await.unwrap_err();
-    assert_eq!(error.code(), "RELAYBUS_CONFIGURATION");
-    assert!(
-        error
-            .to_string()
-            .contains("handler `ledger` sets `on_dead`"),
-        "{error}"
-    );
-}
-
 #[test]
 fn routes_to_one_destination_must_agree_on_parking() {
     let parking = || {

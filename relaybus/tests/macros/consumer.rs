@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use relaybus::registry::{Entry, Order, SetTimeout};
+use relaybus::__private::{ConsumerOptions, SetTimeout};
+use relaybus::registry::{Entry, Order};
 use relaybus::{
     Envelope, Event, HandlerContext, State,
     clock::Timestamp,
@@ -114,10 +115,7 @@ fn handler_options_come_from_the_attribute() {
     assert_eq!(never.options.retry.initial_delay, None);
     assert_eq!(never.options.timeout, Some(SetTimeout::Never));
 
-    assert_eq!(
-        entry("by.example").unwrap().options,
-        relaybus::registry::ConsumerOptions::NONE
-    );
+    assert_eq!(entry("by.example").unwrap().options, ConsumerOptions::NONE);
 }
 
 #[test]

@@ -2,8 +2,9 @@
 
 use std::any::TypeId;
 
+use relaybus::__private::Consumers;
 use relaybus::memory::{Memory, MemoryTransaction};
-use relaybus::registry::{Consumers, Entry, HandlerList};
+use relaybus::registry::{Entry, HandlerList};
 use relaybus::store::{Family, HandleOf, Lends};
 use relaybus::{
     Envelope, Event, HandlerContext, State, consumer, consumers, handlers, registry::Needs,

@@ -15,9 +15,9 @@ use std::time::Duration;
 
 use relaybus::admin::{Action, Actor, Admin, DeadLetters, HandlerId, PauseTarget, Retries};
 use relaybus::clock::{Clock, SystemClock, Timestamp};
-use relaybus::event::{EventId, EventType, OrderingKey};
+use relaybus::event::{EventId, EventType, OrderingKey, RawPayload};
 use relaybus::store::{AppendBatch, NewEvent};
-use relaybus::{BoxError, Envelope, RawPayload, RelayBus, Result};
+use relaybus::{BoxError, Envelope, RelayBus, Result};
 
 use super::chaos::observer;
 use super::combined::unpark;

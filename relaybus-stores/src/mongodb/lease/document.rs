@@ -6,7 +6,7 @@
 //! | `x`, `ls`, `ck` | when the lease expires, the lease duration, and the monotonic clock that `x` refers to |
 //! | `r` | when the lease was last renewed, by the server's clock; only for admin queries |
 //! | `hs`, `w` | the session's handlers, and those for which it wants more buckets |
-//! | `hf` | the handlers for which it has no slot to spare; release 0.4.0 omits the field |
+//! | `hf` | the handlers for which it has no slot to spare |
 //! | `sl` | the silence limit: how long it may miss its heartbeats, if it sends any |
 //! | `tx`, `ss` | its transactional handlers, and the ids of the driver sessions in which they run |
 //! | `own` | the buckets that it owns, each encoded with its handler; a unique index prevents two owners |
@@ -44,10 +44,7 @@ pub(crate) struct SessionDocument {
     pub(crate) transactional: Vec<HandlerId>,
     pub(crate) handlers: Vec<HandlerId>,
     pub(crate) wants: Vec<HandlerId>,
-    pub(crate) full: Option<Vec<HandlerId>>,
-    /// Whether the session's document lists any claimed delivery. The query `all_sessions` computes this flag instead
-    /// of returning the list. After any other query it is `false`.
-    pub(crate) holds_deliveries: bool,
+    pub(crate) full: Vec<HandlerId>,
     pub(crate) bucket_ids: HashSet<i64>,
     groups: Vec<Group>,
 }
@@ -81,8 +78,7 @@ impl SessionDocument {
             transactional: handlers_in(array("tx")),
             handlers: handlers_in(array("hs")),
             wants: handlers_in(array("w")),
-            full: field(document, "hf").map(handlers_in),
-            holds_deliveries: document.get_bool("holds").unwrap_or(false),
+            full: handlers_in(array("hf")),
             bucket_ids: elements(array("own")).filter_map(number).collect(),
             groups: elements(array("f"))
                 .filter_map(|group| Group::read(group.as_document()?))

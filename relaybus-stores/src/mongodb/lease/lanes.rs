@@ -10,7 +10,7 @@ use relaybus::store::TurnRequest;
 use super::document::{SessionDocument, bucket_id, epoch_of};
 use super::session::MongoSession;
 use crate::lanes::LaneSet;
-use crate::lanes::sharing::{LaneOwnership, Load, Peer, Slots};
+use crate::lanes::sharing::{LaneOwnership, Load, Peer};
 use crate::mongodb::connection::commands::{Commands, Query};
 use crate::mongodb::encoding::documents::{BUCKETS, bucket_of};
 use crate::mongodb::error::{DUPLICATE, code_in};
@@ -22,7 +22,6 @@ impl Inner {
     pub(crate) fn all_sessions(&self) -> Query<'_> {
         let fields = doc! {
             "is": "session", "now": "$$NOW", "t": 1, "sl": 1, "x": 1, "ls": 1, "ck": 1, "hs": 1, "w": 1, "hf": 1, "own": 1,
-            "holds": { "$gt": ["$f", []] },
         };
         Query {
             collection: &self.server.sessions,
@@ -118,11 +117,10 @@ fn bucket_ownership(
         if !other.handlers.contains(id) {
             continue;
         }
-        let is_full: Option<bool> = other.full.as_ref().map(|full| full.contains(id));
         peers.push(Peer {
             lanes: buckets.count(),
             wants: other.wants.contains(id),
-            slots: Slots::reported(is_full, other.holds_deliveries),
+            is_full: other.full.contains(id),
         });
     }
     let ownership = LaneOwnership {

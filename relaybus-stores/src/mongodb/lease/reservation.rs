@@ -12,7 +12,7 @@
 //! starts, because no second takeover would count it after a crash. The possible interleavings are:
 //!
 //! - *The worker is dead, or dies later.* The deliveries become due by themselves, with their attempts counted. Other
-//!   workers need not know about reservations, so this also works with relaybus 0.3.0, which has none.
+//!   workers need not know about reservations.
 //! - *A write arrives after the delivery became due.* Another worker may have claimed it, so the write does not match.
 //! - *A completion races with the takeover.* If the takeover comes first, the completion matches no document, and the
 //!   worker repeats it as a write to a reserved delivery.
@@ -22,7 +22,6 @@
 //!   takeover. A failure is therefore counted once, and a release undoes the attempt that was counted in advance.
 //! - *Extending a reservation matches nothing,* for example because an operator made the delivery due, *or is
 //!   acknowledged after the lease expired.* The session is lost, which cancels its handlers.
-//! - *A worker of release 0.3.0 took over.* It reserves nothing, so the session is lost immediately.
 //! - *The session's handler has a concurrency limit across all workers.* The worker that replaces it may already use
 //!   the whole limit, so the session ignores its reservations and is lost immediately. The reservations still prevent
 //!   that worker from running the same keys concurrently.

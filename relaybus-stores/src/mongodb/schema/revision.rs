@@ -1,5 +1,5 @@
 //! The schema revision. One document in `meta` records the revision of the collections, and the field `rv` of each
-//! session document records the revision of that worker's code.
+//! session document records the revision of that worker's code. Only release 0.11.0 reads `rv`, and warns without it.
 
 use mongodb::bson::doc;
 use relaybus::Result;
@@ -8,7 +8,7 @@ use crate::mongodb::connection::commands::Query;
 use crate::mongodb::encoding::documents::number_at;
 use crate::mongodb::error::{UNAUTHORIZED, code_in};
 use crate::mongodb::inner::Inner;
-use crate::revision::{MINIMUM_READER, REVISION, SchemaVersion};
+use crate::revision::{FIRST_RECORDED, MINIMUM_READER, REVISION, SchemaVersion};
 
 const READING: &str = "read the schema revision";
 
@@ -25,36 +25,20 @@ impl Inner {
             found => found?,
         };
         let field = |name: &str| number_at(found.first()?, name);
-        let version = field("version").unwrap_or(MINIMUM_READER);
+        let version = field("version").unwrap_or(FIRST_RECORDED);
         let marker = SchemaVersion::new(version, field("revision"));
         let place = format!("the collections beside `{}`", self.server.meta);
         marker.require_reader(REVISION, &place)?;
         Ok(Some(marker))
     }
 
-    /// Records this code's schema revision and `minimum_reader`, the oldest revision that may start on these
+    /// Records this code's schema revision and the oldest revision that may start on these
     /// collections. A higher stored value is kept.
-    pub(crate) async fn raise_marker(&self, minimum_reader: i64) -> Result<()> {
-        let raise = doc! { "$max": { "version": minimum_reader, "revision": REVISION } };
+    pub(crate) async fn raise_marker(&self) -> Result<()> {
+        let raise = doc! { "$max": { "version": MINIMUM_READER, "revision": REVISION } };
         let update = doc! { "q": { "_id": "schema" }, "u": raise, "upsert": true };
         let command = doc! { "update": &self.server.meta, "updates": [update] };
         let mut commands = self.server.commands("record the schema revision");
         commands.write(command).await.map(|_| ())
-    }
-
-    pub(crate) async fn raise_minimum_reader(&self) -> Result<()> {
-        self.raise_marker(REVISION).await
-    }
-
-    /// Returns the name of each session that has recorded the schema revision of its code, with that revision.
-    pub(crate) async fn session_revisions(&self) -> Result<Vec<(String, i64)>> {
-        let query =
-            Query::on(&self.server.sessions, doc! {}).then(doc! { "$project": { "rv": 1 } });
-        let sessions = self.server.commands(READING).fetch(vec![query]).await?;
-        let recorded = sessions.iter().filter_map(|session| {
-            let owner = session.get_str("_id").ok()?.to_owned();
-            Some((owner, number_at(session, "rv")?))
-        });
-        Ok(recorded.collect())
     }
 }

@@ -19,7 +19,7 @@ use crate::mongodb::connection::server::TIMEOUT;
 use crate::mongodb::error::{NO_COLLECTION, UNAUTHORIZED, code_in, malformed};
 use crate::mongodb::inner::Inner;
 use crate::optional_steps::Goal;
-use crate::revision::{MINIMUM_READER, REVISION};
+use crate::revision::REVISION;
 
 /// The TTL of the counter document that numbers an ordering key's events: it is deleted after a week without an event.
 /// That keeps the order, because the numbers are derived from the clock, so a new counter starts far above the old one.
@@ -57,8 +57,8 @@ impl Inner {
             }
             self.create_indexes(collection, wanted).await?;
         }
-        if marker.is_some_and(|marker| marker.revision < REVISION) {
-            match self.raise_marker(MINIMUM_READER).await {
+        if marker.is_some_and(|marker| marker.is_behind(REVISION)) {
+            match self.raise_marker().await {
                 // The database user may lack the privilege to write to `meta`, which records the schema revision.
                 // Continue, because the store also works without that record.
                 Err(error) if code_in(&error) == Some(UNAUTHORIZED) => {}

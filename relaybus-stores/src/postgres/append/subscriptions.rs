@@ -64,7 +64,7 @@ impl Inner {
                     .is_empty();
             if !is_outdated {
                 let subscriptions: Vec<Subscription> = self.list_in(&mut handle).await?;
-                self.note_additions(has_queues);
+                self.note_queues(has_queues);
                 return Ok(Some((version, subscriptions)));
             }
         }
@@ -119,23 +119,21 @@ impl Inner {
         Ok(subscriptions)
     }
 
-    /// Switches to the SQL statements that support durable subscriptions, after a publisher has found the subscription
-    /// tables. The store may not have known of these tables: this process may never have set up or verified the schema,
-    /// or the schema may have been upgraded since.
+    /// Switches to the statements for priorities and tenants if a publisher has found their columns. This process may
+    /// never have set up or verified the schema.
     ///
-    /// Also starts the full schema detection (`detect_additions`), which finds out whether the store can use its SQL
-    /// functions and prepared statements. The detection needs another connection, so it runs in the background.
-    fn note_additions(self: &Arc<Self>, has_queues: bool) {
-        if self.sql.has_additions() {
+    /// Also starts the full schema detection, which finds out whether the store can use its SQL functions and prepared
+    /// statements. The detection needs another connection, so it runs in the background.
+    fn note_queues(self: &Arc<Self>, has_queues: bool) {
+        if self.sql.has_detected() {
             return;
         }
         if has_queues {
             self.sql.use_queues(&self.names, self.builder.history);
         }
-        self.sql.set_has_additions(true);
         let inner: Arc<Self> = Arc::clone(self);
         // An error is ignored, because until the detection succeeds the store merely uses slower statements.
-        detach(async move { drop(inner.detect_additions().await) });
+        detach(async move { drop(inner.detect_once().await) });
     }
 
     /// Gets the subscriptions for a publisher that cannot read them in its own transaction: from the store's cache if

@@ -52,16 +52,9 @@ impl Inner {
             ));
         }
         self.check_row_security().await?;
-        if !request.parking.is_empty() {
-            self.require_additions("`on_dead = \"park\"`").await?;
-        } else if !self.sql.has_detected() {
-            // Even a session that parks no keys must respect the keys that other workers have parked. The default SQL
-            // statements ignore parked keys, because a schema of release 0.2.0 lacks the columns for them. So detect
-            // the schema, which switches to the statements that match it.
-            self.detect_additions().await?;
-        }
+        self.detect_once().await?;
         if self.builder.scheduling && !self.sql.has_queues() {
-            self.detect_additions().await?;
+            self.detect_queues().await?;
             self.require_queues()?;
         }
         self.warn_about_slow_completion();

@@ -2,13 +2,13 @@
 //!
 //! The column `handlers` lists the session's handlers, then [`SEPARATOR`], and then repeats those that have no spare
 //! slot. All other code that reads the column, in every release, only checks whether it contains a handler, so the
-//! repeats do not affect it. Release 0.4.0 writes no separator.
+//! repeats do not affect it.
 
 use sqlx::Row;
 use sqlx::postgres::PgRow;
 
 use super::session::PostgresSession;
-use crate::lanes::sharing::{Peer, Slots};
+use crate::lanes::sharing::Peer;
 
 /// The column `handlers` of a session's row lists all its handlers, then this value, then the handlers that have no
 /// slot to spare. No handler has this number.
@@ -19,12 +19,10 @@ const SEPARATOR: i16 = -1;
 pub(super) struct Report {
     no: u8,
     wants: bool,
-    holds_deliveries: bool,
     /// The numbers of the session's handlers, sorted.
     handlers: Vec<i16>,
-    /// The handlers without a spare slot, sorted. `None` if the session runs relaybus 0.4.0 or earlier, which does not
-    /// report them.
-    full: Option<Vec<i16>>,
+    /// The handlers without a spare slot, sorted.
+    full: Vec<i16>,
 }
 
 impl Report {
@@ -35,7 +33,7 @@ impl Report {
         is_in(&self.handlers).then(|| Peer {
             lanes: lanes[usize::from(self.no)],
             wants: self.wants,
-            slots: Slots::reported(self.full.as_ref().map(is_in), self.holds_deliveries),
+            is_full: is_in(&self.full),
         })
     }
 }
@@ -55,10 +53,9 @@ pub(super) fn read(row: &PgRow, first: usize) -> sqlx::Result<Vec<Report>> {
         return Ok(Vec::new());
     };
     let wants: Vec<bool> = row.try_get_unchecked(first + 1)?;
-    let holds: Vec<bool> = row.try_get_unchecked(first + 2)?;
-    let lists: Vec<String> = row.try_get_unchecked(first + 3)?;
-    let all = numbers.into_iter().zip(wants).zip(holds).zip(lists);
-    let reports = all.map(|(((no, wants), holds_deliveries), list)| {
+    let lists: Vec<String> = row.try_get_unchecked(first + 2)?;
+    let all = numbers.into_iter().zip(wants).zip(lists);
+    let reports = all.map(|((no, wants), list)| {
         let ids: Vec<i16> = list.split(' ').filter_map(|id| id.parse().ok()).collect();
         let mut parts = ids.split(|&id| id == SEPARATOR).map(|part| {
             let mut part: Vec<i16> = part.to_vec();
@@ -68,9 +65,8 @@ pub(super) fn read(row: &PgRow, first: usize) -> sqlx::Result<Vec<Report>> {
         Report {
             no: u8::try_from(no).unwrap_or(0),
             wants,
-            holds_deliveries,
             handlers: parts.next().unwrap_or_default(),
-            full: parts.next(),
+            full: parts.next().unwrap_or_default(),
         }
     });
     Ok(reports.collect())

@@ -156,7 +156,7 @@ impl PostgresSession {
 
     /// Returns the variant of a dead-lettering statement that this session must send, with its binds. A session with
     /// handlers that park their keys sends `parking`, with those handlers' numbers as an extra bind. Any other session
-    /// sends `plain`, which also works on tables without the column `parked`.
+    /// sends `plain`.
     pub(crate) fn dead_lettering<'s>(
         &self,
         plain: &'s Statement,

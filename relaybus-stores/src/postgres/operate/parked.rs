@@ -20,9 +20,6 @@ pub(super) async fn page(
         Some(text) => parse(text).ok_or_else(|| invalid_cursor(text))?,
         None => (i64::MIN, i64::MIN),
     };
-    if !store.sql.has_additions() {
-        store.detect_additions().await?;
-    }
     let limit = limit.max(1);
     let binds = Binds::default()
         .bind("handler", handler.as_str())

@@ -30,9 +30,7 @@ const SCANNING: &str = "read events";
 impl SubscriptionStore for Inner {
     fn version(&self) -> Answer<'_, i64> {
         self.answer(async {
-            if !self.has_subscriptions_table().await? {
-                return Ok(0);
-            }
+            self.detect_once().await?;
             let read = |row: &PgRow| row.try_get::<Option<i64>, _>(0);
             let found = self.read_all(&self.sql.subscriptions_version, read).await?;
             // From PostgreSQL 18 on, reading the version's sequence without the privilege returns null instead of an
@@ -47,13 +45,7 @@ impl SubscriptionStore for Inner {
     }
 
     fn subscriptions(&self) -> Answer<'_, Vec<Subscription>> {
-        self.answer(async {
-            if !self.has_subscriptions_table().await? {
-                return Ok(Vec::new());
-            }
-            self.read_all(&self.sql.all_subscriptions, subscription)
-                .await
-        })
+        self.answer(self.read_all(&self.sql.all_subscriptions, subscription))
     }
 
     fn add_subscriptions<'a>(&'a self, subscriptions: &'a [Subscription]) -> Answer<'a, ()> {
@@ -74,11 +66,9 @@ impl SubscriptionStore for Inner {
 
     fn advance_version(&self) -> Answer<'_, ()> {
         self.answer(async {
-            if self.has_subscriptions_table().await? {
-                self.fetch(CHANGING, &self.sql.advance_version, Binds::default())
-                    .await?;
-            }
-            Ok(())
+            self.fetch(CHANGING, &self.sql.advance_version, Binds::default())
+                .await
+                .map(drop)
         })
     }
 
@@ -148,12 +138,6 @@ impl SubscriptionStore for Inner {
 }
 
 impl Inner {
-    /// Whether the subscriptions table exists. A negative result is not cached, because another process may upgrade the
-    /// schema at any time.
-    async fn has_subscriptions_table(&self) -> Result<bool> {
-        Ok(self.sql.has_additions() || self.detect_additions().await?)
-    }
-
     async fn read_all<T>(
         &self,
         statement: &Statement,

@@ -20,7 +20,7 @@ const SCHEMA_LOCKS: &str = "(SELECT pid FROM pg_locks WHERE mode IN ('ShareUpdat
     AND relation IN (to_regclass('{events}'), to_regclass('{deliveries}'), to_regclass('{sessions}'), to_regclass('{completed}')))";
 
 impl Inner {
-    /// Returns the upgrade steps whose indexes are missing or invalid.
+    /// Returns the upgrade steps whose indexes are missing or invalid, and those that drop a replaced index.
     pub(crate) async fn missing_indexes(&self) -> Result<Vec<Step>> {
         let timers: bool = self.builder.timers && !self.lacks_timers().await?;
         let mut steps = Vec::from_iter(initial_indexes(self.builder.history, timers));

@@ -1,7 +1,7 @@
 //! The schema as a list of revisions, and the SQL that applies them.
 //!
-//! `sql/schema.sql` creates revision 1, and each entry of [`REVISIONS`] leads to the next revision. Every
-//! step only adds to the schema and may run again, so workers of the previous release keep running and an
+//! `sql/schema.sql` creates revision 1, and each entry of [`REVISIONS`] leads to the next revision. No
+//! step removes what the previous release needs, so its workers keep running. Every step may run again, so an
 //! interrupted upgrade can resume.
 //!
 //! Each step has two forms. [`schema_sql`] applies all steps in one transaction, which suits empty tables.
@@ -17,7 +17,7 @@ mod upgrade;
 use std::sync::LazyLock;
 
 use super::sql::Names;
-use crate::revision::MINIMUM_READER;
+use crate::revision::{FIRST_RECORDED, MINIMUM_READER};
 
 /// The schema that holds the tables unless you choose another.
 pub const DEFAULT_SCHEMA: &str = "public";
@@ -38,9 +38,6 @@ pub(super) enum Step {
     /// A quick DDL change, such as a new column, that briefly locks at most one existing table. The code does not run
     /// without it.
     Alter(&'static str),
-    /// A quick DDL change that is needed only for optional features, such as subscriptions and parked keys. Until it is
-    /// applied, the store uses statements that work without it: see [`Statements`](super::sql::Statements).
-    Addition(&'static str),
     /// The primary key of the deliveries. Only logical replication needs it: PostgreSQL rejects updates and deletes on
     /// a published table without one.
     PrimaryKey,
@@ -56,8 +53,9 @@ pub(super) enum Step {
         /// index proves that it is complete.
         backfill: Option<Backfill>,
     },
-    /// Records in the table `meta` that this schema revision is applied. The first such record also raises the stored
-    /// minimum revision of the code that may use the tables, so that release 0.1.0 can no longer start.
+    /// Drops an index that an earlier step has replaced. An online upgrade leaves it if its role does not own it.
+    DropIndex(&'static str),
+    /// Records in the table `meta` that this schema revision is applied, and raises the minimum reader with it.
     Record(i64),
 }
 
@@ -82,6 +80,9 @@ const MOVED: Backfill = Backfill {
 const PRIMARY_INDEX: &str = "{deliveries_key}";
 const HAS_PRIMARY_KEY: &str =
     "EXISTS (SELECT FROM pg_index WHERE indrelid = '{deliveries}'::regclass AND indisprimary)";
+/// A condition on a row of `pg_index`: the role may drop the index.
+const IS_OWNED: &str =
+    "(SELECT pg_has_role(relowner, 'USAGE') FROM pg_class WHERE oid = indexrelid)";
 
 const fn index(name: &'static str, on: &'static str) -> Step {
     Step::Index {
@@ -139,14 +140,14 @@ pub(super) const REVISIONS: &[&[Step]] = &[
     &[
         // The due time of a delayed event. A delivery that is added to the event later needs it, so as not to run
         // early.
-        Step::Addition("ALTER TABLE {events} ADD COLUMN IF NOT EXISTS due_at timestamptz"),
-        Step::Addition("ALTER TABLE {deliveries} ADD COLUMN IF NOT EXISTS parked boolean"),
+        Step::Alter("ALTER TABLE {events} ADD COLUMN IF NOT EXISTS due_at timestamptz"),
+        Step::Alter("ALTER TABLE {deliveries} ADD COLUMN IF NOT EXISTS parked boolean"),
         // The database stores these functions with their comments, and no upgrade replaces them. Do not edit the file.
-        Step::Addition(include_str!("../sql/publish_function.sql").trim_ascii_end()),
-        Step::Addition(include_str!("../sql/complete_function.sql").trim_ascii_end()),
-        // This must be the last `Step::Addition`. It creates the sequence `subscriptions_version`, whose existence the
+        Step::Alter(include_str!("../sql/publish_function.sql").trim_ascii_end()),
+        Step::Alter(include_str!("../sql/complete_function.sql").trim_ascii_end()),
+        // This must be the last `Step::Alter` of its revision. It creates the sequence `subscriptions_version`, whose existence the
         // store takes as proof that all such steps are applied.
-        Step::Addition(include_str!("../sql/subscriptions_schema.sql").trim_ascii_end()),
+        Step::Alter(include_str!("../sql/subscriptions_schema.sql").trim_ascii_end()),
         // This must precede the next step, whose `backfill` updates deliveries. PostgreSQL rejects updates of a table
         // that is published for logical replication and has no primary key.
         Step::PrimaryKey,
@@ -191,13 +192,9 @@ pub(super) const REVISIONS: &[&[Step]] = &[
             "{returned}",
             "{deliveries} (handler, key, sequence) WHERE dead < true AND key IS NOT NULL AND (claims > 0 OR updated_at IS NOT NULL)",
         ),
+        Step::DropIndex("{events_created}"),
     ],
 ];
-
-/// Drops the BRIN index on the events' `created_at`, which a B-tree replaces from schema revision 5 on. Older releases
-/// still use it, so only `finalize_upgrade` runs this.
-pub(super) const DROP_REPLACED: &str =
-    "DROP INDEX CONCURRENTLY IF EXISTS {schema}.{events_created}";
 
 /// The functions that complete deliveries by primary key, and the `_v2` variant of every completing function, which
 /// also compares the timeline: see `settle/complete`. They only save time, so they do not change the revision. The
@@ -277,7 +274,8 @@ impl UpgradeStep {
 impl Step {
     fn in_one_transaction(self) -> String {
         match self {
-            Self::Alter(sql) | Self::Addition(sql) => format!("{sql};\n"),
+            Self::Alter(sql) => format!("{sql};\n"),
+            Self::DropIndex(name) => format!("DROP INDEX IF EXISTS {{schema}}.{name};\n"),
             Self::Record(revision) => record_sql(revision) + ";\n",
             Self::PrimaryKey => {
                 let [drop_invalid, build, attach] = primary_key("");
@@ -303,8 +301,9 @@ impl Step {
         let transactional = |sql: &str| UpgradeStep::transactional(revision, &names.fill(sql));
         let standalone = |sql: &str| UpgradeStep::standalone(revision, names.fill(sql));
         match self {
-            Self::Alter(sql) | Self::Addition(sql) => vec![transactional(sql)],
-            Self::Record(..MINIMUM_READER) => Vec::new(),
+            Self::Alter(sql) => vec![transactional(sql)],
+            Self::DropIndex(name) => vec![standalone(&drop_concurrently(name))],
+            Self::Record(..FIRST_RECORDED) => Vec::new(),
             Self::Record(revision) => vec![transactional(&record_sql(revision))],
             Self::PrimaryKey => {
                 let [drop_invalid, build, attach] = primary_key("CONCURRENTLY ");
@@ -338,11 +337,12 @@ impl Step {
         }
     }
 
-    /// An SQL condition that holds if this step builds an index which is missing or invalid.
+    /// An SQL condition that holds if this step builds an index which is missing or invalid, or drops one which exists.
     pub(super) fn lacks_index_sql(self) -> String {
         match self {
             Self::PrimaryKey => format!("NOT {HAS_PRIMARY_KEY}"),
             Self::Index { name, .. } => format!("NOT {}", index_exists(name, "indisvalid")),
+            Self::DropIndex(name) => index_exists(name, IS_OWNED),
             _ => "false".to_owned(),
         }
     }
@@ -367,6 +367,10 @@ fn drop_invalid_index(name: &str) -> String {
     format!("DO $$ BEGIN IF {is_invalid} THEN DROP INDEX {{schema}}.{name}; END IF; END $$")
 }
 
+pub(super) fn drop_concurrently(name: &str) -> String {
+    format!("DROP INDEX CONCURRENTLY IF EXISTS {{schema}}.{name}")
+}
+
 pub(super) fn index_exists(name: &str, condition: &str) -> String {
     format!(
         "EXISTS (SELECT FROM pg_index WHERE indexrelid = to_regclass('{{schema}}.{name}') AND {condition})"
@@ -374,8 +378,10 @@ pub(super) fn index_exists(name: &str, condition: &str) -> String {
 }
 
 fn record_sql(revision: i64) -> String {
+    // Every release takes the minimum reader as proof of that revision, so it must not run ahead.
+    let version = revision.min(MINIMUM_READER);
     format!(
-        "INSERT INTO {{meta}} AS m (name, value) VALUES ('version', {MINIMUM_READER}), ('revision', {revision}) \
+        "INSERT INTO {{meta}} AS m (name, value) VALUES ('version', {version}), ('revision', {revision}) \
          ON CONFLICT (name) DO UPDATE SET value = EXCLUDED.value WHERE m.value < EXCLUDED.value"
     )
 }
@@ -450,13 +456,12 @@ pub(super) fn schema_sql(
 
 #[cfg(test)]
 mod tests {
-    use super::{REVISIONS, Revision, latest, required};
-    use crate::revision::{MINIMUM_READER, REVISION};
+    use super::{REVISIONS, Revision, latest};
+    use crate::revision::REVISION;
 
     #[test]
-    fn the_revision_list_matches_the_current_revision_and_the_minimum_reader() {
+    fn the_revision_list_matches_the_current_revision() {
         let revisions: Vec<Revision> = REVISIONS.iter().map(|steps| steps.to_vec()).collect();
         assert_eq!(latest(&revisions), REVISION);
-        assert_eq!(required(&revisions), MINIMUM_READER);
     }
 }

@@ -25,6 +25,7 @@ use crate::revision::{SchemaVersion, setting};
 const SETUP_LOCK: i32 = 0x7262_7573;
 /// The encodings that can store any text. `SQL_ASCII` stores the bytes unchanged.
 const ENCODINGS: [&str; 2] = ["UTF8", "SQL_ASCII"];
+const UPGRADE: &str = "call `setup`, run `relaybus setup` as their owner, or run the SQL of `upgrade_steps` or `schema_sql`";
 
 impl Inner {
     pub(crate) async fn setup(self: &Arc<Self>, goal: Goal) -> Result<()> {
@@ -43,9 +44,9 @@ impl Inner {
                 Some(marker) => marker,
                 None => inner.existing_marker().await?,
             };
-            inner.upgrade(marker.revision, goal).await?;
+            inner.upgrade(marker, goal).await?;
             inner.advance_sequences(goal).await?;
-            inner.detect_additions_and(true).await?;
+            inner.detect_objects(true).await?;
             inner.check_tls().await?;
             inner.check_search_path().await
         });
@@ -94,11 +95,11 @@ impl Inner {
         let required = required(&self.builder.revisions);
         if found < required {
             return Err(Error::configuration(format!(
-                "{} have schema revision {found}, and this program needs {required}: to upgrade the tables, call `setup`, or run the SQL of `upgrade_steps` or `schema_sql`",
+                "{} have schema revision {found}, and this program needs {required}: {UPGRADE}",
                 self.tables()
             )));
         }
-        self.detect_additions().await?;
+        self.detect_objects(false).await?;
         self.require_queues()?;
         self.verify_timers().await?;
         self.check_tls().await?;
@@ -113,21 +114,28 @@ impl Inner {
         )))
     }
 
-    /// Checks whether the schema has the objects that optional features such as subscriptions and parked keys need
-    /// (`Step::Addition`), and switches to the SQL statements that match the schema.
-    pub(crate) async fn detect_additions(&self) -> Result<bool> {
-        self.detect_additions_and(false).await
+    /// Does the detection of `setup` and `verify` for a store that has called neither.
+    pub(crate) async fn detect_once(&self) -> Result<()> {
+        if self.sql.has_detected() {
+            return Ok(());
+        }
+        self.detect_objects(false).await
     }
 
-    pub(super) async fn detect_additions_and(&self, repairs: bool) -> Result<bool> {
-        let has_additions = self.has_table("subscriptions_version").await?;
-        if has_additions {
-            self.detect_queues().await?;
-            self.detect_functions(repairs).await?;
+    /// Finds out whether the schema has the queue columns and the SQL functions, and switches to the statements that
+    /// use them. With `repairs`, it also creates missing functions.
+    async fn detect_objects(&self, repairs: bool) -> Result<()> {
+        // A role that only publishes may be unable to read the revision in `meta`.
+        if !self.has_table("subscriptions_version").await? {
+            return Err(Error::configuration(format!(
+                "{} do not exist, or are older than this program needs: {UPGRADE}",
+                self.tables()
+            )));
         }
-        self.sql.set_has_additions(has_additions);
+        self.detect_queues().await?;
+        self.detect_functions(repairs).await?;
         self.sql.set_detected();
-        Ok(has_additions)
+        Ok(())
     }
 
     /// Checks whether the schema has the objects for priorities, tenants and rate limits. If so, the store assigns

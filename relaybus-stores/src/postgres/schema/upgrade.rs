@@ -31,17 +31,18 @@ use relaybus::{Error, Result};
 use sqlx::postgres::PgConnection;
 use sqlx::{AssertSqlSafe, Connection, Executor};
 
-use super::{DROP_REPLACED, SCHEDULING, Step, TIMERS, index_exists, latest, numbered, required};
+use super::{
+    SCHEDULING, Step, TIMERS, drop_concurrently, index_exists, latest, numbered, required,
+};
 use crate::background::{elapsed_since, instant, sleep, warn_while_slow};
-use crate::optional_steps::{Goal, require_indexes};
+use crate::optional_steps::Goal;
 use crate::postgres::connection::pooled::{BEGIN_INTERNAL, Pooled};
 use crate::postgres::connection::pooler::connect;
-use crate::postgres::encoding::args::{Binds, key_hash, key_lock_id};
+use crate::postgres::encoding::args::{key_hash, key_lock_id};
 use crate::postgres::error::{sqlstate, store_error};
 use crate::postgres::inner::Inner;
-use crate::postgres::lease::rename::session_name;
 use crate::postgres::lease::session::PostgresSession;
-use crate::revision::{REVISION, session_revisions};
+use crate::revision::{REVISION, SchemaVersion};
 
 const UPGRADING: &str = "upgrade the tables";
 /// The first of the two keys of the advisory lock that a schema upgrade holds. The upgrade cannot reuse `SETUP_LOCK`,
@@ -60,17 +61,19 @@ const RETRY_TIMEOUT: Duration = Duration::from_secs(300);
 /// violation that occurs when another connection creates the same table first.
 const RETRYABLE: [&str; 4] = ["55P03", "40P01", "40001", "23505"];
 
-/// The stages of an upgrade, in order: the changes that the code requires, the objects for optional features, and the
-/// indexes.
+/// The stages of an upgrade, in order: the changes that the code requires, and the indexes.
 #[derive(Clone, Copy, PartialEq)]
 enum Stage {
     Required,
-    Additions,
     Indexes,
 }
 
 impl Inner {
-    pub(crate) async fn upgrade(self: &Arc<Self>, recorded: i64, goal: Goal) -> Result<()> {
+    pub(crate) async fn upgrade(
+        self: &Arc<Self>,
+        recorded: SchemaVersion,
+        goal: Goal,
+    ) -> Result<()> {
         let pending = self.pending_from(recorded, Stage::Indexes).await?;
         if pending.is_empty() {
             return Ok(());
@@ -82,10 +85,6 @@ impl Inner {
         self.upgrade_to(Stage::Required).await?;
         let (inner, missing) = (Arc::clone(self), self.index_names(&pending));
         let rest = async move {
-            if pending.iter().any(|step| matches!(step, Step::Addition(_))) {
-                inner.upgrade_to(Stage::Additions).await?;
-                inner.detect_additions_and(true).await?;
-            }
             inner.upgrade_to(Stage::Indexes).await?;
             inner.backfill_error_ids().await
         };
@@ -99,26 +98,19 @@ impl Inner {
     /// Returns the schema changes that are still missing, up to and including those of the upgrade's `stage`. Index
     /// builds come last.
     async fn pending(&self, stage: Stage) -> Result<Vec<Step>> {
-        self.pending_from(self.existing_marker().await?.revision, stage)
+        self.pending_from(self.existing_marker().await?, stage)
             .await
     }
 
-    async fn pending_from(&self, recorded: i64, stage: Stage) -> Result<Vec<Step>> {
+    async fn pending_from(&self, recorded: SchemaVersion, stage: Stage) -> Result<Vec<Step>> {
         let revisions = &self.builder.revisions;
         let (required, latest) = (required(revisions), latest(revisions));
-        let lacks_additions = !self.has_table("subscriptions_version").await?;
         let lacks_scheduling = self.builder.scheduling && !self.detect_queues().await?;
         let mut pending = Vec::<Step>::new();
         for (number, steps) in numbered(revisions) {
-            if (recorded + 1..=required).contains(&number) {
+            if (recorded.revision + 1..=required).contains(&number) {
                 pending.extend(steps);
                 pending.push(Step::Record(number));
-            } else if lacks_additions && (stage != Stage::Required || lacks_scheduling) {
-                pending.extend(
-                    steps
-                        .iter()
-                        .filter(|step| matches!(step, Step::Addition(_))),
-                );
             }
         }
         if lacks_scheduling {
@@ -127,10 +119,10 @@ impl Inner {
         if self.lacks_timers().await? {
             pending.push(TIMERS);
         }
-        pending.retain(|step| step.index().is_none());
+        pending.retain(|step| matches!(step, Step::Alter(_) | Step::Record(_)));
         if stage == Stage::Indexes {
             pending.extend(self.missing_indexes().await?);
-            pending.extend((recorded < latest).then_some(Step::Record(latest)));
+            pending.extend(recorded.is_behind(latest).then_some(Step::Record(latest)));
         }
         Ok(pending)
     }
@@ -160,33 +152,6 @@ impl Inner {
             Ok(())
         };
         warn_while_slow(work.boxed(), || self.warn_about_wait().boxed()).await
-    }
-
-    /// Rejects tables that lack the objects for an optional feature. Waits if another process is adding them.
-    pub(crate) async fn require_additions(&self, feature: &str) -> Result<()> {
-        let wait = self.wait_for_additions(feature).boxed();
-        warn_while_slow(wait, || self.warn_about_wait().boxed()).await
-    }
-
-    async fn wait_for_additions(&self, feature: &str) -> Result<()> {
-        let began = instant();
-        let mut is_upgrading = true;
-        while !self.detect_additions().await? {
-            if !is_upgrading || elapsed_since(began) > RETRY_TIMEOUT {
-                return Err(Error::configuration(format!(
-                    "{} must be upgraded before {feature} can be used: run `relaybus setup` as their owner, or the SQL of `upgrade_steps`",
-                    self.tables()
-                )));
-            }
-            if !self.optional_steps.are_running()
-                && let Some(lock) = self.try_lock(UPGRADE_LOCK).await?
-            {
-                is_upgrading = lock.commit().await.is_err();
-            } else {
-                sleep(POLL_INTERVAL).await;
-            }
-        }
-        Ok(())
     }
 
     async fn try_lock(&self, class: i32) -> Result<Option<Pooled>> {
@@ -276,9 +241,7 @@ impl Inner {
             }
             let is_invalid = index_exists(name, "NOT indisvalid");
             if self.select(&mut *connection, &is_invalid).await? {
-                let text = self.names.fill(&format!(
-                    "DROP INDEX CONCURRENTLY IF EXISTS {{schema}}.{name}"
-                ));
+                let text = self.names.fill(&drop_concurrently(name));
                 connection
                     .execute(sqlx::raw_sql(AssertSqlSafe(text)))
                     .await?;
@@ -325,9 +288,8 @@ impl Inner {
     }
 
     /// Records which schema revision this release implements, for a session that has just opened, and removes the
-    /// records of sessions that have ended. `finalize_upgrade` uses the records to check that no worker of an older
-    /// release is running. A missing record only makes that check fail while the session lasts, so an error is only
-    /// logged.
+    /// records of sessions that have ended. Only release 0.11.0 reads the records. Without one, it warns about an older
+    /// worker and starts later, so an error is only logged.
     pub(crate) async fn record_session_revision(&self, session: &mut PostgresSession) {
         const RECORDING: &str = "record the session's schema revision";
         let binds = session.binds().bind("revision", REVISION);
@@ -335,42 +297,8 @@ impl Inner {
             .query(RECORDING, &self.sql.record_session, binds)
             .await
         {
-            tracing::warn!(error = %Escaped(&error), "`setup --finalize` will mistake this worker for one of an older release: check that its role can write to the `meta` table");
+            tracing::debug!(error = %Escaped(&error), "the session's schema revision was not recorded");
         }
-    }
-
-    /// Returns each session's owner name and the schema revision that the session has recorded.
-    pub(crate) async fn session_revisions(&self) -> Result<Vec<(String, i64)>> {
-        let recorded: Vec<(String, i64)> = session_revisions(self.settings().await?);
-        let by_name =
-            |(owner, revision): (String, i64)| (session_name(&owner).to_owned(), revision);
-        Ok(recorded.into_iter().map(by_name).collect())
-    }
-
-    /// Rejects tables that lack an index although their upgrade is recorded as complete.
-    pub(crate) async fn require_recorded_indexes(&self) -> Result<()> {
-        if self.existing_marker().await?.revision < REVISION {
-            return Ok(());
-        }
-        require_indexes(&self.missing_index_names().await?)
-    }
-
-    /// Finalizes the upgrade: raises the stored minimum revision of the code that may use the tables, so that older
-    /// releases cannot start, and then drops the index that only they need.
-    pub(crate) async fn finalize(&self) -> Result<()> {
-        let binds = Binds::default().bind("revision", REVISION);
-        let statement = &self.sql.raise_minimum_reader;
-        self.fetch("finalize the upgrade", statement, binds).await?;
-        let mut connection: PgConnection = self.upgrade_connection().await?;
-        let text: String = self.names.fill(DROP_REPLACED);
-        let dropping = connection.execute(sqlx::raw_sql(AssertSqlSafe(text)));
-        let dropping = self.link.watchdog.run(dropping);
-        // A role that does not own the tables may finalize but cannot drop the index, so a failure is only logged.
-        if let Err(error) = warn_while_slow(dropping, || self.warn_about_wait()).await {
-            tracing::warn!(error = %Escaped(&error), "the upgrade is finalized, but an unused index remains: run `relaybus setup --finalize` as the owner of the tables");
-        }
-        let _ = connection.close().await;
-        Ok(())
     }
 }
 

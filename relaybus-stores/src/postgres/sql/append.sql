@@ -25,9 +25,9 @@
 WITH e AS (
   -- e: inserts the event, if the transaction is still open and the publisher's subscriptions are current
   -- (`may_store_one`). The main statement then inserts one delivery per handler.
-  INSERT INTO {events} (id, created_at, occurred_at, handlers, type, source, correlation_id, causation_id, headers, payload, key{#revised}, due_at{/revised})
+  INSERT INTO {events} (id, created_at, occurred_at, handlers, type, source, correlation_id, causation_id, headers, payload, key, due_at)
   SELECT :id, coalesce(:now::timestamptz, statement_timestamp()), :occurred::timestamptz, :handlers, :type, :source, :correlation, :causation,
-    :headers::json, :payload::json, :key{#revised}, {>delayed_until}{/revised} WHERE {>may_store_one}{^fresh}
+    :headers::json, :payload::json, :key, {>delayed_until} WHERE {>may_store_one}{^fresh}
   ON CONFLICT (id) DO NOTHING{/fresh} RETURNING 1
 )
 INSERT INTO {deliveries} (id, available_at, lane, handler, event_id, size, updated_at{>queue_columns})
@@ -51,9 +51,9 @@ WITH locks AS MATERIALIZED (
   SELECT nextval({numbers_literal}) AS number FROM locks WHERE {>no_many_keys_marker} AND {>may_store_one}
 ), e AS (
   -- e: inserts the event. The main statement then inserts one delivery per handler.
-  INSERT INTO {events} (id, created_at, occurred_at, sequence, handlers, type, source, key, correlation_id, causation_id, headers, payload{#revised}, due_at{/revised})
+  INSERT INTO {events} (id, created_at, occurred_at, sequence, handlers, type, source, key, correlation_id, causation_id, headers, payload, due_at)
   SELECT :id, coalesce(:now::timestamptz, statement_timestamp()), :occurred::timestamptz, s.number, :handlers, :type, :source, :key, :correlation, :causation,
-    :headers::json, :payload::json{#revised}, {>delayed_until}{/revised} FROM s{^fresh}
+    :headers::json, :payload::json, {>delayed_until} FROM s{^fresh}
   ON CONFLICT (id) DO NOTHING RETURNING id{/fresh}
 )
 INSERT INTO {deliveries} (id, available_at, sequence, key, lane, handler, event_id, size)
@@ -84,7 +84,7 @@ FROM (SELECT number, unnest(:handlers::smallint[]) AS handler FROM s) d
 -- name: is_current
 -- Whether the publisher's version of the subscriptions is current. A sequence holds the version, and older schemas
 -- without that sequence have no subscriptions.
-(:version::bigint IS NULL OR {#revised}pg_sequence_last_value({subscriptions_version_literal}) = :version::bigint{/revised}{^revised}to_regclass('{subscriptions_version}') IS NULL{/revised})
+(:version::bigint IS NULL OR pg_sequence_last_value({subscriptions_version_literal}) = :version::bigint)
 
 -- name: in_transaction
 -- Raises an error if the caller's transaction has ended, so that an event cannot commit without its data. Otherwise it
@@ -140,11 +140,11 @@ WITH {^keyed}s AS MATERIALIZED (SELECT 1 WHERE {>may_store}), {/keyed}{#keyed}{^
     FROM (SELECT unnest(:keys::text[]) AS key, unnest(:unordered::smallint[]) AS unordered) k, open) n HAVING count(*) > 0
 ), {/keyed}e AS (
   -- e: inserts the events.
-  INSERT INTO {events} (id, created_at, occurred_at, handlers, type, source, correlation_id, causation_id, headers, payload{#keyed}, sequence, key{/keyed}{#revised}, due_at{/revised})
+  INSERT INTO {events} (id, created_at, occurred_at, handlers, type, source, correlation_id, causation_id, headers, payload{#keyed}, sequence, key{/keyed}, due_at)
   SELECT id, coalesce(created, :now::timestamptz, statement_timestamp()), occurred,
     CASE WHEN first IS NULL THEN :same_handlers::smallint[] ELSE (:handlers::smallint[])[first:last] END,
-    coalesce(type, :type::text), coalesce(source, :source::text), correlation, causation, headers, payload{#keyed}, nullif(sequence, 0), key{/keyed}{#revised},
-    CASE WHEN coalesce(due, :due::timestamptz) <> coalesce(created, :now::timestamptz, 'epoch') THEN {>available_at_by_column} END{/revised}
+    coalesce(type, :type::text), coalesce(source, :source::text), correlation, causation, headers, payload{#keyed}, nullif(sequence, 0), key{/keyed},
+    CASE WHEN coalesce(due, :due::timestamptz) <> coalesce(created, :now::timestamptz, 'epoch') THEN {>available_at_by_column} END
   FROM (
     SELECT unnest(:ids::bytea[]) AS id, unnest(:stored::timestamptz[]) AS created, unnest(:occurred::timestamptz[]) AS occurred,
       unnest(:types::text[]) AS type, unnest(:sources::text[]) AS source, unnest(:event_dues::timestamptz[]) AS due,
@@ -264,7 +264,7 @@ nullif(greatest(pg_column_size(:payload::json) + coalesce(pg_column_size(:header
 -- the columns that distinguish a duplicate from another event with the same id.
 SELECT id, handlers, sequence, key, headers::text AS headers, {#copies}type, source, payload::text,
   CASE WHEN isfinite(coalesce(occurred_at, created_at)) THEN (extract(epoch FROM coalesce(occurred_at, created_at)) * 1000000)::bigint END
-  {/copies}{^copies}{^revised}NULL::timestamptz AS {/revised}due_at {/copies}FROM {events} WHERE id = ANY(:ids::bytea[]) ORDER BY id FOR UPDATE
+  {/copies}{^copies}due_at {/copies}FROM {events} WHERE id = ANY(:ids::bytea[]) ORDER BY id FOR UPDATE
 
 -- name: add_handlers
 -- Adds deliveries to stored events, for handlers that never had one, and returns the ids of those events. It skips an

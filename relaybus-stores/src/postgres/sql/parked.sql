@@ -14,7 +14,7 @@ p.parked AND p.dead::int = 1
 {#parks}, parked = CASE WHEN {#settles}s.dead AND {/settles}t.key IS NOT NULL AND t.handler = ANY(:parking::smallint[]) THEN true END{/parks}{^parks}{>unparks}{/parks}
 
 -- name: unparks
-{#revised}, parked = NULL{/revised}
+, parked = NULL
 
 -- name: first_parked
 -- Selects the first dead letter that parks its key. This runs with sorts disabled, so the planner uses the index of
@@ -32,12 +32,12 @@ p.parked AND p.dead ORDER BY p.handler, p.key, p.sequence LIMIT 1
 FROM {deliveries} p WHERE p.handler = {>handler_number} AND p.key = :key::bigint AND {>is_parked}
 
 -- name: parked_columns
-{#revised}d.dead AND d.parked IS TRUE{/revised}{^revised}false{/revised} AS is_parked
+d.dead AND d.parked IS TRUE AS is_parked
 
 -- name: page_parked
 -- binds: handler key sequence limit
 WITH found AS (
   SELECT p.* FROM {deliveries} p
-  WHERE p.handler = {>handler_number} AND (p.key, p.sequence) > (:key::bigint, :sequence::bigint) AND {#revised}{>is_parked}{/revised}{^revised}false{/revised}
+  WHERE p.handler = {>handler_number} AND (p.key, p.sequence) > (:key::bigint, :sequence::bigint) AND {>is_parked}
   ORDER BY p.key, p.sequence LIMIT :limit
 ), {>delivery_columns}

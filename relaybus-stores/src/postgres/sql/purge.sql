@@ -31,7 +31,7 @@ SELECT (SELECT count(*) FROM e) AS events, {#history}(SELECT count(*) FROM r){/h
 -- name: purge_dead
 -- binds: before limit
 DELETE FROM {deliveries} t USING (
-  SELECT ctid AS tid FROM {deliveries} d WHERE d.dead AND d.updated_at < :before{#revised} AND d.parked IS NOT TRUE{/revised}
+  SELECT ctid AS tid FROM {deliveries} d WHERE d.dead AND d.updated_at < :before AND d.parked IS NOT TRUE
   ORDER BY d.updated_at, d.id LIMIT :limit FOR UPDATE SKIP LOCKED
 ) x
 WHERE t.ctid = x.tid AND t.dead RETURNING 1
@@ -52,7 +52,7 @@ UPDATE {events} e SET payload = :payload::text::json, headers = :headers::text::
 -- name: needs_payload
 -- Whether the delivery `d` needs its event's payload. An unfinished delivery always does. A dead letter does if it
 -- parks its key, or if the parameter `keeps_dead` is set.
-(:keeps_dead::boolean OR NOT d.dead{#revised} OR d.parked{/revised})
+(:keeps_dead::boolean OR NOT d.dead OR d.parked)
 
 -- name: erase_by_lookup
 -- Erases the payloads of the given events, except those that a delivery still needs. Unlike `erase`, it does not scan

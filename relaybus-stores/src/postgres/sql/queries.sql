@@ -103,15 +103,15 @@ WITH found AS (SELECT d.* {>of_the_key} AND d.sequence > :sequence ORDER BY d.se
 -- binds: handler key event counted
 WITH own AS (SELECT sequence FROM {events} WHERE id = :event)
 SELECT f.*,
-  (SELECT count(*) FROM (SELECT 1 {>of_the_key} AND d.sequence < (SELECT sequence FROM own) ORDER BY d.sequence LIMIT :counted) x){#revised}
-    + (SELECT count(*) {>parked_of_the_key} AND p.sequence < (SELECT sequence FROM own)){/revised} AS ahead,
-  (SELECT count(*) FROM (SELECT 1 {>of_the_key} AND d.sequence > (SELECT sequence FROM own) ORDER BY d.sequence LIMIT :counted) x){#revised}
-    + (SELECT count(*) {>parked_of_the_key} AND p.sequence > (SELECT sequence FROM own)){/revised} AS behind
+  (SELECT count(*) FROM (SELECT 1 {>of_the_key} AND d.sequence < (SELECT sequence FROM own) ORDER BY d.sequence LIMIT :counted) x)
+    + (SELECT count(*) {>parked_of_the_key} AND p.sequence < (SELECT sequence FROM own)) AS ahead,
+  (SELECT count(*) FROM (SELECT 1 {>of_the_key} AND d.sequence > (SELECT sequence FROM own) ORDER BY d.sequence LIMIT :counted) x)
+    + (SELECT count(*) {>parked_of_the_key} AND p.sequence > (SELECT sequence FROM own)) AS behind
 FROM (
   WITH found AS (
     SELECT d.* FROM (SELECT d.* {>of_the_key} ORDER BY d.sequence LIMIT :counted) d WHERE NOT ({>is_not_held})
-    UNION ALL (SELECT * FROM ((SELECT d.* {>of_the_key} ORDER BY d.sequence LIMIT 1){#revised}
-      UNION ALL (SELECT p.* {>parked_of_the_key} ORDER BY p.sequence LIMIT 1){/revised}) f ORDER BY f.sequence LIMIT 1) LIMIT 1
+    UNION ALL (SELECT * FROM ((SELECT d.* {>of_the_key} ORDER BY d.sequence LIMIT 1)
+      UNION ALL (SELECT p.* {>parked_of_the_key} ORDER BY p.sequence LIMIT 1)) f ORDER BY f.sequence LIMIT 1) LIMIT 1
   ), {>delivery_columns}) f
 
 -- name: error_groups

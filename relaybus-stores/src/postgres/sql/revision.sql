@@ -10,9 +10,6 @@ WITH ended AS (
 )
 INSERT INTO {meta} (name, value) VALUES ('session:' || :owner::text, :revision) ON CONFLICT (name) DO NOTHING
 
--- name: raise_minimum_reader
-UPDATE {meta} SET value = :revision WHERE name = 'version' AND value < :revision
-
 -- name: row_security
 -- Lists the tables on which row-level security applies to this role. `shows_some` is whether the policies can allow
 -- rows for each of SELECT, INSERT, UPDATE and DELETE, and `shows_all` is whether they allow every row unconditionally.

@@ -20,9 +20,6 @@ CREATE TABLE IF NOT EXISTS {events} (
   headers json,
   payload json NOT NULL
 );
-DO $$ BEGIN IF to_regclass('{schema}.{events_age}') IS NULL THEN
-  CREATE INDEX IF NOT EXISTS {events_created} ON {events} USING brin (created_at) WITH (pages_per_range = 32, autosummarize = on);
-END IF; END $$;
 CREATE TABLE IF NOT EXISTS {deliveries} (
   id bigint NOT NULL,
   available_at timestamptz NOT NULL,

@@ -80,10 +80,10 @@ UPDATE {sessions} SET turn = turn + 1099511627776 WHERE owner = :owner
 -- connection.
 -- binds: owner ended sessions_mark earlier_xid
 WITH live AS MATERIALIZED (
-  SELECT owner, no, handlers, wants, cardinality(in_flight) > 0 AS holds, life, lease_expires_at, ahead, lease, clock
+  SELECT owner, no, handlers, wants, life, lease_expires_at, ahead, lease, clock
   FROM {sessions} WHERE lease_expires_at >= :sessions_mark::timestamptz
 ), others AS MATERIALIZED (
-  SELECT s.owner::text AS owner, s.no, s.handlers, s.wants, s.holds, s.life, s.owner <> ALL(:ended::text[]) AS lives,
+  SELECT s.owner::text AS owner, s.no, s.handlers, s.wants, s.life, s.owner <> ALL(:ended::text[]) AS lives,
     s.owner <> ALL(:ended::text[]) AND {>lock_missing} AS silent,
     {>ends} AS ends, coalesce(s.lease, 0) * 1000::bigint AS lease, coalesce(s.clock, 0)::bigint AS clock
   FROM live s WHERE s.owner <> :owner
@@ -98,7 +98,7 @@ WITH live AS MATERIALIZED (
     AND coalesce(a.backend_type, 'client backend') = 'client backend'
 ), x AS MATERIALIZED (
   SELECT * FROM (SELECT array_agg(s.owner) AS others, array_agg(s.ends) AS ends, array_agg(s.lease) AS leases, array_agg(s.clock) AS clocks FROM others s) a,
-    (SELECT array_agg(s.no) AS numbers, array_agg(s.wants) AS wants, array_agg(s.holds) AS holds,
+    (SELECT array_agg(s.no) AS numbers, array_agg(s.wants) AS wants,
       array_agg(array_to_string(s.handlers, ' ')) AS lists FROM others s WHERE s.lives AND NOT s.silent) b
 )
 SELECT h.id, h.owners, h.epoch, h.name, clock_timestamp() AS told, o.age AS open_age, o.hidden AS open_hidden,

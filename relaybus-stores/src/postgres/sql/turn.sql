@@ -139,11 +139,11 @@ LIMIT :keyed_limit::int
 ), heads AS MATERIALIZED (
   -- heads: the ordering keys that this claim may take, except those in flight or paused. They come from the scan of due
   -- deliveries or from the parameter `on_keys`, which names keys such as those whose run has just ended.
-  SELECT u.handler, u.key, max(u.after) AS after, min(u.at) AS at{#marks}, CASE WHEN max(u.after) < 0 THEN {>key_mark} ELSE -1 END AS mark{/marks}{#revised},
+  SELECT u.handler, u.key, max(u.after) AS after, min(u.at) AS at{#marks}, CASE WHEN max(u.after) < 0 THEN {>key_mark} ELSE -1 END AS mark{/marks},
     -- parked_at: the sequence number of the key's first parked dead letter, before which a run must end. The CASE first
     -- checks once whether these handlers have any parked dead letter, which usually saves a lookup per key.
     coalesce(CASE WHEN (SELECT true FROM {deliveries} p WHERE p.handler = ANY(:handlers::smallint[]) AND {>first_parked})
-      THEN {>parked_at} END, 9223372036854775807) AS parked_at{/revised} FROM (
+      THEN {>parked_at} END, 9223372036854775807) AS parked_at FROM (
     SELECT handler, key, -1::bigint AS after, available_at AS at FROM scanned WHERE ours
     UNION ALL SELECT c.h, c.k, c.a, NULL FROM unnest(:on_handlers::smallint[], :on_keys::bigint[], :on_after::bigint[]) AS c(h, k, a)) u
   WHERE (u.handler, u.key) NOT IN (SELECT b.h, b.k FROM unnest(:busy_handlers::smallint[], :busy_keys::bigint[]) AS b(h, k))
@@ -157,8 +157,8 @@ LIMIT :keyed_limit::int
     FROM (
       SELECT d.id, d.event_id, d.handler, d.key, d.sequence, d.lane, d.attempts, d.claims, d.available_at, d.size, d.ctid AS tid, d.error_id
       FROM {deliveries} d
-      WHERE d.handler = h.handler AND d.key = h.key AND d.key IS NOT NULL AND NOT d.dead AND d.sequence > h.after{>after_mark}{#revised}
-        AND d.sequence < h.parked_at{/revised}
+      WHERE d.handler = h.handler AND d.key = h.key AND d.key IS NOT NULL AND NOT d.dead AND d.sequence > h.after{>after_mark}
+        AND d.sequence < h.parked_at
         AND d.id NOT IN (SELECT id FROM own)
       ORDER BY d.sequence LIMIT least(:run_length::int, 1 + :run_budget::int / (SELECT greatest(1, count(*))::int FROM heads))) x
     WINDOW w AS (ORDER BY x.sequence)) r
@@ -241,7 +241,7 @@ WITH done AS (
     WHEN array_positions(:busy_keys::bigint[], u.key) && array_positions(:busy_handlers::smallint[], u.handler) THEN 'skip'
     ELSE (
       -- o: the key's first other delivery, if it has one.
-      SELECT CASE {#revised}WHEN {>parked_at} < least(o.sequence, u.sequence) THEN 'blocked' {/revised}WHEN o.sequence IS NULL THEN 'take'
+      SELECT CASE WHEN {>parked_at} < least(o.sequence, u.sequence) THEN 'blocked' WHEN o.sequence IS NULL THEN 'take'
         WHEN o.sequence < u.sequence AND o.available_at > :now::timestamptz THEN 'blocked' ELSE 'decline' END
       FROM (SELECT) one LEFT JOIN (
         SELECT o.sequence, o.available_at FROM {deliveries} o
@@ -306,5 +306,5 @@ WITH RECURSIVE k AS (
     WHERE d.handler = :handler AND d.key > k.key AND d.key IS NOT NULL AND NOT d.dead ORDER BY d.handler, d.key, d.sequence LIMIT 1) x
   WHERE k.n < :keys
 )
-SELECT key, {#revised}CASE WHEN (SELECT true FROM {deliveries} p WHERE p.handler = :handler AND {>first_parked}) IS TRUE
-  AND {>parked_at} < u.sequence THEN 'infinity' ELSE u.available_at END AS {/revised}available_at, lane FROM k u
+SELECT key, CASE WHEN (SELECT true FROM {deliveries} p WHERE p.handler = :handler AND {>first_parked}) IS TRUE
+  AND {>parked_at} < u.sequence THEN 'infinity' ELSE u.available_at END AS available_at, lane FROM k u

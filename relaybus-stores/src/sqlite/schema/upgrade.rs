@@ -13,7 +13,7 @@ use sqlx::sqlite::SqliteConnection;
 use sqlx::{AssertSqlSafe, Executor, Row};
 
 use crate::background::{elapsed_since, instant, sleep};
-use crate::revision::{REVISION, SchemaVersion, session_revisions, setting};
+use crate::revision::{SchemaVersion, setting};
 use crate::sqlite::connection::call::{Call, Outcome, rows, run};
 use crate::sqlite::encoding::args::{Binds, JsonText, json_array};
 use crate::sqlite::inner::Inner;
@@ -140,22 +140,6 @@ impl Inner {
             self.write_one(UPGRADING, statement, binds).await?;
             sleep(elapsed_since(began)).await;
         }
-        Ok(())
-    }
-
-    /// Returns each session's name with the schema revision that its code implements. This reveals workers of an older
-    /// release.
-    pub(crate) async fn session_revisions(&self) -> Result<Vec<(String, i64)>> {
-        self.settings().await.map(session_revisions)
-    }
-
-    pub(crate) async fn raise_minimum_reader(&self) -> Result<()> {
-        let numbers = Binds::default()
-            .with("minimum_reader", REVISION)
-            .with("revision", REVISION);
-        let statement = &self.sql.setup.finalize;
-        self.write_one("finalize the upgrade", statement, numbers)
-            .await?;
         Ok(())
     }
 }

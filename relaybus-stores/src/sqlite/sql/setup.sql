@@ -16,11 +16,6 @@ SELECT name, value FROM {meta};
 INSERT INTO {meta} (name, value) VALUES ('schema_version', CAST(:minimum_reader AS TEXT)), ('revision', CAST(:revision AS TEXT))
 ON CONFLICT (name) DO UPDATE SET value = excluded.value WHERE CAST(value AS INTEGER) < CAST(excluded.value AS INTEGER);
 
--- name: finalize
-BEGIN IMMEDIATE;
-{>raise_marker}
-COMMIT;
-
 -- name: upgrade
 -- Upgrades the tables from schema version 1 or 2. The template section `first` is included only for version 1. The
 -- script in `schema.sql` runs afterwards, and recreates the dropped views and their triggers. Processes of those

@@ -1,6 +1,4 @@
 //! Contract tests for erasing the payloads of finished events.
-//!
-//! A store without the `erases_payloads` capability is only checked for rejecting the request.
 
 use relaybus::event::{EventId, Headers};
 use relaybus::store::operate::{Change, Step};
@@ -16,7 +14,9 @@ use crate::store_suite::kit::{Rig, Worker, append_in, at, batch, begin, buried, 
 
 /// Checks which states of its deliveries keep an event's payload, and that an erased event is still deduplicated.
 pub async fn only_finished_events_are_erased<F: StoreFactory>(f: &F) {
-    let Some(rig) = erasing(f).await else { return };
+    let Some(rig) = Rig::operated(f).await else {
+        return;
+    };
     let mut done = event("done").to(&["done"]);
     done.envelope.headers = Headers::new([("secret", "x")]).unwrap();
     let events = [
@@ -62,7 +62,7 @@ pub async fn only_finished_events_are_erased<F: StoreFactory>(f: &F) {
 
     request.keeps_dead = false;
     rig.store().erase_payloads(&request).await.unwrap();
-    let mut needed = vec![
+    let needed = vec![
         "delayed",
         "follower",
         "follower too",
@@ -70,14 +70,15 @@ pub async fn only_finished_events_are_erased<F: StoreFactory>(f: &F) {
         "pending",
         "running",
     ];
-    needed.retain(|id| *id != "parked" || rig.store().capabilities().parks_keys);
     assert_eq!(unerased(&rig).await, needed);
     rig.close().await;
 }
 
 /// Checks that neither a duplicate nor an admin action gives an erased event a delivery, and that a scan reports it.
 pub async fn an_erased_event_gets_no_delivery<F: StoreFactory>(f: &F) {
-    let Some(rig) = erasing(f).await else { return };
+    let Some(rig) = Rig::operated(f).await else {
+        return;
+    };
     let events = || [event("plain"), event("keyed").key("k"), event("intact")];
     rig.append(events().map(|draft| draft.to(&[])), at(0)).await;
     let all: [EventId; 3] = ["plain", "keyed", "intact"].map(event_id);
@@ -128,7 +129,9 @@ pub async fn an_erased_event_gets_no_delivery<F: StoreFactory>(f: &F) {
 
 /// Checks that the pages of unerased events cover a large store once.
 pub async fn every_unerased_event_is_listed_once<F: StoreFactory>(f: &F) {
-    let Some(rig) = erasing(f).await else { return };
+    let Some(rig) = Rig::operated(f).await else {
+        return;
+    };
     let names: Vec<String> = (0..2_100).map(|n| format!("e{n:04}")).collect();
     rig.append(names.iter().map(|name| event(name).to(&[]).fresh()), at(0))
         .await;
@@ -147,7 +150,7 @@ pub async fn every_unerased_event_is_listed_once<F: StoreFactory>(f: &F) {
 /// Checks adding a delivery while its event is being erased. Either the event gets the delivery and keeps its payload,
 /// or it is erased and gets none.
 pub async fn erasing_races_with_a_new_delivery<F: StoreFactory>(f: &F) {
-    let Some(mut rig) = erasing(f).await else {
+    let Some(mut rig) = Rig::operated(f).await else {
         return;
     };
     let eraser = rig.another().await;
@@ -172,22 +175,6 @@ pub async fn erasing_races_with_a_new_delivery<F: StoreFactory>(f: &F) {
         assert_eq!(payload().await.as_str() == ERASED_PAYLOAD, added == 0);
     }
     rig.close().await;
-}
-
-/// A fresh store, if it can erase payloads.
-async fn erasing<F: StoreFactory>(f: &F) -> Option<Rig<'_, F>> {
-    let rig = Rig::operated(f).await?;
-    if rig.store().capabilities().erases_payloads {
-        return Some(rig);
-    }
-    assert!(
-        rig.store()
-            .erase_payloads(&EraseRequest::new(&[]))
-            .await
-            .is_err()
-    );
-    rig.close().await;
-    None
 }
 
 async fn unerased<F: StoreFactory>(rig: &Rig<'_, F>) -> Vec<String> {

@@ -15,8 +15,7 @@ use crate::store_suite::StoreFactory;
 use crate::store_suite::kit::{Rig, Worker, append, at, buried, event, handler, ids, sorted_ids};
 
 /// Checks that a parked dead letter blocks the rest of its run and events that are published later, for every worker,
-/// and that it runs first after a requeue. Other keys, other handlers and events without a key continue. A store
-/// without the capability `parks_keys` must release the key instead.
+/// and that it runs first after a requeue. Other keys, other handlers and events without a key continue.
 pub async fn a_parked_key_waits_until_its_dead_letter_is_requeued<F: StoreFactory>(f: &F) {
     let mut rig = Rig::open(f).await;
     rig.append(keyed(["k1", "k2", "k3"]), at(0)).await;
@@ -28,10 +27,6 @@ pub async fn a_parked_key_waits_until_its_dead_letter_is_requeued<F: StoreFactor
         worker.settle_many(&settlement, at(2)).await,
         [Settled::Applied]
     );
-    if !rig.store().capabilities().parks_keys {
-        assert_eq!(ids(&worker.drain(at(2)).await), ["k2", "k3"]);
-        return rig.close().await;
-    }
     assert_eq!(
         worker.settle_many(&settlement, at(2)).await,
         [Settled::Lost]
@@ -75,7 +70,7 @@ pub async fn a_parked_key_waits_until_its_dead_letter_is_requeued<F: StoreFactor
 /// Checks that counts and listings show a parked dead letter once, as a dead letter, that no purge or action for
 /// pending deliveries changes it, and that a discard releases its key.
 pub async fn a_parked_dead_letter_is_counted_as_dead_and_never_purged<F: StoreFactory>(f: &F) {
-    let Some(rig) = Rig::parking(f).await else {
+    let Some(rig) = Rig::operated(f).await else {
         return;
     };
     let mut worker = Worker::open_parking(rig.store(), &["h"], at(1)).await;
@@ -154,7 +149,7 @@ pub async fn a_parked_dead_letter_is_counted_as_dead_and_never_purged<F: StoreFa
 /// an earlier delivery runs ahead of a parked dead letter, and that the key stays blocked until every parked dead letter
 /// is resolved.
 pub async fn a_parked_dead_letter_blocks_only_later_deliveries<F: StoreFactory>(f: &F) {
-    let Some(rig) = Rig::parking(f).await else {
+    let Some(rig) = Rig::operated(f).await else {
         return;
     };
     rig.append(keyed(["k1", "k2", "k3", "k4"]), at(0)).await;
@@ -202,7 +197,7 @@ pub async fn a_parked_dead_letter_blocks_only_later_deliveries<F: StoreFactory>(
 
 /// Checks that a key stays blocked after every step of a hand-over, and that the dead letter arrives parked.
 pub async fn a_hand_over_keeps_a_key_parked<F: StoreFactory>(f: &F) {
-    let Some(rig) = Rig::parking(f).await else {
+    let Some(rig) = Rig::operated(f).await else {
         return;
     };
     // The new handler has already had `m1`, so the hand-over deletes that dead letter.
@@ -240,7 +235,7 @@ pub async fn a_hand_over_keeps_a_key_parked<F: StoreFactory>(f: &F) {
 /// and requeues its dead letters.
 pub async fn parking_races_with_publishers_and_requeues<F: StoreFactory>(f: &F) {
     const EVENTS: usize = 12;
-    let Some(mut rig) = Rig::parking(f).await else {
+    let Some(mut rig) = Rig::operated(f).await else {
         return;
     };
     let (other, is_done) = (rig.another().await, Cell::new(false));
@@ -285,17 +280,6 @@ pub async fn parking_races_with_publishers_and_requeues<F: StoreFactory>(f: &F) 
 }
 
 impl<'f, F: StoreFactory> Rig<'f, F> {
-    /// Opens a store, unless it cannot park keys or has no admin interface.
-    async fn parking(f: &'f F) -> Option<Self> {
-        let rig = Self::operated(f).await?;
-        if rig.store().capabilities().parks_keys {
-            return Some(rig);
-        }
-        assert_eq!(rig.parked("h").await, [""; 0]);
-        rig.close().await;
-        None
-    }
-
     /// Returns the sorted event ids of a handler's parked dead letters, which it reads in pages of two.
     async fn parked(&self, name: &str) -> Vec<String> {
         let (id, mut after, mut all) = (handler(name), None::<String>, Vec::<Delivery>::new());

@@ -352,8 +352,7 @@ pub async fn the_end_of_a_backfill_keeps_rate_limits<F: StoreFactory>(f: &F) {
     let Some(rig) = scheduling(f).await else {
         return;
     };
-    let is_supported: bool = rig.store().capabilities().ends_pauses_alone;
-    if let Some(store) = rig.store().subscription_store().filter(|_| is_supported) {
+    if let Some(store) = rig.store().subscription_store() {
         rig.append([event("e")], at(0)).await;
         let mut worker = rig.worker(&["h"], at(0)).await;
         let limit = RateLimit::new(handler("h"), "", at(3_600));

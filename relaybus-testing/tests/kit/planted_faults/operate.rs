@@ -19,6 +19,14 @@ impl AdminStore for Mutant {
         self.inner.description()
     }
 
+    fn lists_newest_first(&self) -> bool {
+        self.inner.lists_newest_first()
+    }
+
+    fn count_completed(&self) -> Answer<'_, u64> {
+        self.inner.count_completed()
+    }
+
     fn queues(&self, counting: Counting, now: Timestamp) -> Answer<'_, Vec<Queue>> {
         self.inner.queues(
             counting,

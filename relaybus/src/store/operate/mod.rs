@@ -117,19 +117,12 @@ pub trait AdminStore: Send + Sync {
 
     /// Returns a page of up to `limit` dead letters of `handler` that park their keys, in any stable order. `after` is
     /// as for [`page`](Self::page). A store may omit a dead letter that is not the first delivery of its key.
-    ///
-    /// The default returns an empty page, which suits a store without
-    /// [`Capabilities::parks_keys`](super::Capabilities::parks_keys).
     fn parked<'a>(
         &'a self,
         handler: &'a HandlerId,
         after: Option<&'a str>,
         limit: usize,
-    ) -> Answer<'a, Page<Delivery>> {
-        let _ = (handler, after, limit);
-        let (items, next) = (Vec::new(), None);
-        Box::pin(std::future::ready(Ok(Page { items, next })))
-    }
+    ) -> Answer<'a, Page<Delivery>>;
 
     /// Looks up an event together with its unfinished and dead-lettered deliveries.
     fn locate<'a>(&'a self, event: &'a EventId) -> Answer<'a, Option<Located>>;
@@ -171,24 +164,15 @@ pub trait AdminStore: Send + Sync {
 
     /// Counts the entries of the completion history exactly. It is called only on a store that has
     /// [`Capabilities::completion_history`](super::Capabilities::completion_history).
-    ///
-    /// # Errors
-    /// The default implementation returns `RELAYBUS_CONFIGURATION`.
-    fn count_completed(&self) -> Answer<'_, u64> {
-        Box::pin(std::future::ready(Err(Error::configuration(
-            "the store cannot count its completion history: implement `AdminStore::count_completed` for it",
-        ))))
-    }
+    fn count_completed(&self) -> Answer<'_, u64>;
 
     /// Returns up to `limit` events that match `search`.
     fn events<'a>(&'a self, search: EventSearch<'a>, limit: usize)
     -> Answer<'a, Page<StoredEvent>>;
 
     /// Returns whether [`EventSearch::Newest`] lists all events newest first, including those whose id the publisher
-    /// chose. Only then does a search report how far back in time it has gone. The default is `false`.
-    fn lists_newest_first(&self) -> bool {
-        false
-    }
+    /// chose. Only then does a search report how far back in time it has gone.
+    fn lists_newest_first(&self) -> bool;
 
     /// Returns the sessions (dispatcher registrations) that have been neither closed nor taken over by another worker.
     /// `steady` is the current monotonic time, for stores that use it to measure leases.
@@ -199,12 +183,7 @@ pub trait AdminStore: Send + Sync {
 
     /// Returns the stored rate limits, which may include expired ones. [`Change::Resume`] of a whole handler deletes
     /// the handler's rate limits, and counts as a hit if it had any.
-    ///
-    /// The default returns none, which suits a store without
-    /// [`Capabilities::scheduling`](super::Capabilities::scheduling).
-    fn rate_limits(&self) -> Answer<'_, Vec<RateLimit>> {
-        Box::pin(std::future::ready(Ok(Vec::new())))
-    }
+    fn rate_limits(&self) -> Answer<'_, Vec<RateLimit>>;
 
     /// Returns the conditions of the database itself that need an operator. Every overview calls this method, and
     /// continues without its result if it fails. The default returns none.

@@ -170,6 +170,10 @@ impl AdminStore for Slow {
         self.inner.description()
     }
 
+    fn lists_newest_first(&self) -> bool {
+        self.inner.lists_newest_first()
+    }
+
     fn reports(
         &self,
         kind: ReportKind,
@@ -211,6 +215,9 @@ impl AdminStore for Slow {
         dead_groups(handler: Option<&'a HandlerId>, counted: u64, limit: usize) -> Vec<DeadGroup>;
         count_dead(range: &'a DeadRange, counting: Counting) -> Count;
         events(search: EventSearch<'a>, limit: usize) -> Page<StoredEvent>;
+        parked(handler: &'a HandlerId, after: Option<&'a str>, limit: usize) -> Page<Delivery>;
+        count_completed() -> u64;
+        rate_limits() -> Vec<relaybus::store::RateLimit>;
         pauses() -> Vec<Pause>;
         step(step: &'a Step) -> Record;
         records(before: Option<u64>, limit: usize) -> Vec<Record>;

@@ -84,8 +84,6 @@ async fn an_index_that_a_migration_left_invalid_is_reported_and_repaired() {
         problems(&store).await,
         "Missing or invalid indexes: relaybus_events_age"
     );
-    let error = store.finalize_upgrade().await.unwrap_err().to_string();
-    assert!(error.contains("`relaybus_events_age`"), "{error}");
     let repaired = set_up(&database).await;
     assert_eq!(problems(&store).await, "");
     scenario::run(repaired, RELEASE, "postgres").await;

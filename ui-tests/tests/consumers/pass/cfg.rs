@@ -1,6 +1,6 @@
 //! Methods and whole `#[consumers]` blocks can be disabled with `cfg`.
 
-use relaybus::registry::Consumers;
+use relaybus::__private::Consumers;
 use relaybus::{Event, consumers};
 use serde::{Deserialize, Serialize};
 

@@ -1,7 +1,8 @@
 //! A `#[consumers]` block can also contain constants and ordinary methods.
 
 use relaybus::memory::{Memory, MemoryTransaction};
-use relaybus::registry::{Consumers, HandlerList};
+use relaybus::__private::Consumers;
+use relaybus::registry::HandlerList;
 use relaybus::{Envelope, Event, HandlerContext, State, consumers, handlers};
 use serde::{Deserialize, Serialize};
 

@@ -1,6 +1,6 @@
 //! `#[consumers]` accepts raw identifiers as names.
 
-use relaybus::registry::Consumers;
+use relaybus::__private::Consumers;
 use relaybus::{Event, consumers};
 use serde::{Deserialize, Serialize};
 
