@@ -31,7 +31,7 @@ const NOT_NEEDED: [&str; 6] = [
 const FEATURES: [&str; 5] = ["cron", "sqlite", "postgres", "mongodb", "mongodb-any-bson"];
 
 /// Compiled libraries by crate name.
-type Libraries = BTreeMap<String, PathBuf>;
+pub(crate) type Libraries = BTreeMap<String, PathBuf>;
 
 /// Compiles `source`, a path in this package, and returns the path of the program. An earlier build is reused while its inputs are
 /// unchanged.
@@ -42,11 +42,12 @@ pub(crate) fn program(release: &str, source: &str) -> PathBuf {
         test.dependency("relaybus"),
         test.dependency("relaybus_stores"),
     );
+    let (deps, own) = libraries_of_this_test();
     let mut target = third_party(&[&test, &core, &stores]);
 
     let compiler = Compiler {
         out: Path::new(env!("CARGO_TARGET_TMPDIR")).join(format!("release-{release}")),
-        deps: test.profile.join("deps"),
+        deps,
     };
     fs::create_dir_all(&compiler.out).unwrap();
     let lock = File::create(compiler.out.join("lock")).unwrap();
@@ -55,8 +56,8 @@ pub(crate) fn program(release: &str, source: &str) -> PathBuf {
     let mut inputs = DefaultHasher::new();
     (&target, include_str!("compile.rs")).hash(&mut inputs);
     if release == TREE {
-        for (name, unit) in [("relaybus", &core), ("relaybus_stores", &stores)] {
-            let file = library_file(&compiler.deps, &format!("{name}-{}", unit.hash)).unwrap();
+        for name in ["relaybus", "relaybus_stores"] {
+            let file = own[name].clone();
             file.metadata()
                 .unwrap()
                 .modified()
@@ -139,30 +140,31 @@ impl Compiler {
     }
 
     fn rustc(&self, name: &str, kind: &str, source: &Path, libraries: &Libraries) {
-        let mut rustc = Command::new(std::env::var_os("RUSTC").unwrap_or("rustc".into()));
-        rustc.args(["--edition=2024", "--cap-lints=allow"]);
+        let mut rustc = rustc(&FEATURES, libraries, [&self.out, &self.deps]);
         rustc.args(["-Cembed-bitcode=no", "-Cdebug-assertions=off"]);
-        rustc.args([
-            "--crate-name",
-            name,
-            "--crate-type",
-            kind,
-            "--extern=proc_macro",
-        ]);
-        for feature in FEATURES {
-            rustc.arg(format!("--cfg=feature=\"{feature}\""));
-        }
-        for (name, path) in libraries {
-            rustc.arg(format!("--extern={name}={}", path.display()));
-        }
-        for folder in [&self.out, &self.deps] {
-            rustc.arg(format!("-Ldependency={}", folder.display()));
-        }
-        run(rustc.arg("--out-dir").arg(&self.out).arg(source));
+        rustc.args(["--crate-name", name, "--crate-type", kind]);
+        run(rustc.arg("--extern=proc_macro").arg(source));
     }
 }
 
-fn run(command: &mut Command) {
+/// A `rustc` command that writes to `out`, and finds indirect dependencies there and in `deps`.
+pub(crate) fn rustc(features: &[&str], libraries: &Libraries, [out, deps]: [&Path; 2]) -> Command {
+    let mut rustc = Command::new(std::env::var_os("RUSTC").unwrap_or("rustc".into()));
+    rustc.args(["--edition=2024", "--cap-lints=allow"]);
+    for feature in features {
+        rustc.arg(format!("--cfg=feature=\"{feature}\""));
+    }
+    for (name, path) in libraries {
+        rustc.arg(format!("--extern={name}={}", path.display()));
+    }
+    for folder in [out, deps] {
+        rustc.arg(format!("-Ldependency={}", folder.display()));
+    }
+    rustc.arg("--out-dir").arg(out);
+    rustc
+}
+
+pub(crate) fn run(command: &mut Command) {
     let output = command.output().unwrap();
     let errors = String::from_utf8_lossy(&output.stderr);
     assert!(output.status.success(), "{command:?} failed:\n{errors}");
@@ -179,19 +181,18 @@ fn library_file(folder: &Path, stem: &str) -> Option<PathBuf> {
         .find(|path| path.exists())
 }
 
-/// The direct dependencies of these units, without the current relaybus crates and [`NOT_NEEDED`].
+/// The folder of the libraries that Cargo has built, and this test's direct dependencies.
+pub(crate) fn libraries_of_this_test() -> (PathBuf, Libraries) {
+    let test = Unit::this_test();
+    (test.profile.join("deps"), test.libraries())
+}
+
+/// The direct dependencies of these units, without the current relaybus crates.
 fn third_party(units: &[&Unit]) -> Libraries {
-    let mut libraries = Libraries::new();
-    for unit in units {
-        for name in unit.dependencies.keys() {
-            if !name.starts_with("relaybus") && !NOT_NEEDED.contains(&name.as_str()) {
-                let stem = format!("{}-{}", own_name(name), unit.dependency(name).hash);
-                let file = library_file(&unit.profile.join("deps"), &stem);
-                libraries.insert(name.clone(), file.expect(&stem));
-            }
-        }
-    }
+    let libraries = units.iter().flat_map(|unit| unit.libraries());
     libraries
+        .filter(|(name, _)| !name.starts_with("relaybus"))
+        .collect()
 }
 
 /// Cargo names the files of a renamed dependency after the crate's own name.
@@ -220,6 +221,19 @@ impl Unit {
         let profile = executable.ancestors().nth(2).unwrap();
         let folder = profile.join(format!(".fingerprint/{}-{hash}", env!("CARGO_PKG_NAME")));
         Self::read(profile, &folder, &format!("test-integration-test-{name}"))
+    }
+
+    /// The direct dependencies, without [`NOT_NEEDED`].
+    fn libraries(&self) -> Libraries {
+        let names = self.dependencies.keys();
+        names
+            .filter(|name| !NOT_NEEDED.contains(&name.as_str()))
+            .map(|name| {
+                let stem = format!("{}-{}", own_name(name), self.dependency(name).hash);
+                let file = library_file(&self.profile.join("deps"), &stem);
+                (name.clone(), file.expect(&stem))
+            })
+            .collect()
     }
 
     /// Among all builds of the crate `name`, finds the one that this unit was linked with.

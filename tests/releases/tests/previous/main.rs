@@ -12,6 +12,8 @@
 )]
 
 mod compile;
+#[cfg(feature = "manual")]
+mod manual;
 mod process;
 #[expect(dead_code, reason = "a program of its own, included for the lints")]
 mod purge;
