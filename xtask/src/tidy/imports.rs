@@ -52,24 +52,13 @@ pub(crate) fn largest_cycle(folder: &str, sources: &[Source]) -> Vec<String> {
     cycles.max_by_key(Vec::len).unwrap_or_default()
 }
 
-/// The names that a file re-exports with `pub use`, except those marked `#[doc(hidden)]`.
+/// The names that a file re-exports with `pub use`.
 pub(crate) fn exported_names(source: &Source) -> BTreeSet<String> {
     let text = code(source);
     let tokens = tokens(&text);
     let uses =
         (0..tokens.len()).filter(|&at| tokens[at] == "use" && at > 0 && tokens[at - 1] == "pub");
-    let is_hidden = |at: usize| {
-        // The item's attributes start after the end of the previous item.
-        let attributes = tokens[..at]
-            .rsplit(|token| [";", "}"].contains(token))
-            .next();
-        attributes
-            .unwrap_or_default()
-            .windows(4)
-            .any(|four| four == ["doc", "(", "hidden", ")"])
-    };
-    uses.filter(|&at| !is_hidden(at))
-        .flat_map(|at| imports(&tokens[at + 1..]))
+    uses.flat_map(|at| imports(&tokens[at + 1..]))
         .map(|(name, _)| name)
         .collect()
 }
@@ -333,13 +322,6 @@ mod tests {
             ("a/tests.rs", "use crate::b::B;\n"),
         ];
         assert_eq!(cycle(&files).len(), 1);
-    }
-
-    #[test]
-    fn re_exports_hidden_from_rustdoc_do_not_count_as_public_names() {
-        let text = "#[doc(hidden)]\n#[allow(\n    deprecated\n)]\npub use a::{B, c::{D}};\npub use e::F;\n";
-        let names = exported_names(&Source::parse("lib.rs", text));
-        assert_eq!(names.into_iter().collect::<Vec<_>>(), ["F"]);
     }
 
     #[test]
