@@ -9,7 +9,6 @@ use std::process::{Child, ChildStdin, ChildStdout, Command, Stdio};
 use std::time::{Duration, Instant};
 
 use relaybus::{BoxError, Event, RelayBus, store::EventStore as _};
-use relaybus_stores::SqliteStore;
 use serde::{Deserialize, Serialize};
 
 use crate::figures::{Figure, Outcome};
@@ -67,7 +66,7 @@ pub(crate) async fn rendezvous_async() -> Result<(), BoxError> {
 
 /// Transactions back to back, each with one event and open for `hold`.
 async fn write(path: &Path, time: Duration, hold: Duration) -> Result<(), BoxError> {
-    let bus = RelayBus::builder(SqliteStore::open(path).await?).build()?;
+    let bus = RelayBus::builder(crate::sqlite::builder(path).build().await?).build()?;
     let (mut transactions, mut longest) = (0, Duration::ZERO);
     // The first one opens connections and prepares statements.
     for warm in [true, false] {
@@ -214,7 +213,7 @@ pub(crate) fn fairness(time: Duration) -> Outcome {
         let folder = tempfile::tempdir()?;
         let path = folder.path().join("bench.db");
         runtime()?.block_on(async {
-            let store = SqliteStore::open(&path).await?;
+            let store = crate::sqlite::builder(&path).build().await?;
             store.setup().await?;
             store.close().await
         })?;

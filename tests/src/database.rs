@@ -7,6 +7,7 @@ use relaybus::store::AnyStore;
 use relaybus::{MemoryStore, Result};
 use relaybus_servers::Folder;
 use relaybus_stores::SqliteStore;
+use relaybus_stores::sqlite::Durability;
 
 /// An empty database that is removed on drop. Its methods panic on failure.
 #[derive(Debug)]
@@ -186,6 +187,7 @@ pub async fn open(address: &str, name: &str, options: StoreOptions) -> Result<An
         return Ok(AnyStore::new(Arc::new(builder.connect(address).await?)));
     }
     let builder = SqliteStore::builder(address)
+        .durability(Durability::Normal)
         .scheduling(scheduling)
         .timers(timers);
     Ok(AnyStore::new(Arc::new(builder.build().await?)))

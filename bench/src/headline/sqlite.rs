@@ -117,7 +117,7 @@ fn options(path: &Path) -> SqliteConnectOptions {
 }
 
 async fn relaybus(path: &Path, form: HandlerForm, cell: Cell) -> Result<Measurement, BoxError> {
-    let store: SqliteStore = SqliteStore::open(path).await?;
+    let store: SqliteStore = crate::sqlite::builder(path).build().await?;
     store.setup().await?;
     let builder = RelayBus::builder(store.clone()).observer(bus::claim_counter());
     let bus: RelayBus<SqliteStore> = match form {

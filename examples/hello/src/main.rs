@@ -27,10 +27,7 @@ relaybus::module! { name: billing, consumes: [OrderEvents], handlers: [invoice] 
 
 #[tokio::main]
 async fn main() -> Result<(), BoxError> {
-    let store = relaybus_stores::SqliteStore::builder("shop.db")
-        .foreign_keys(true)
-        .build()
-        .await?;
+    let store = relaybus_stores::SqliteStore::open("shop.db").await?;
     let bus = RelayBus::builder(store)
         .durable_subscriptions(true)
         .module::<billing>()

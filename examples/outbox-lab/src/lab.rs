@@ -90,12 +90,7 @@ impl Lab {
         let store: AnyStore = match &mut self.database {
             Database::Sqlite(folder) => {
                 let path = folder.path().join(format!("{name}.db"));
-                AnyStore::new(Arc::new(
-                    SqliteStore::builder(path)
-                        .foreign_keys(true)
-                        .build()
-                        .await?,
-                ))
+                AnyStore::new(Arc::new(SqliteStore::open(path).await?))
             }
             #[cfg(feature = "postgres")]
             Database::Postgres(schemas) => AnyStore::new(Arc::new(schemas.store(name).await?)),

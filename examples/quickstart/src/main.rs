@@ -158,10 +158,7 @@ async fn open(url: &str, runs_handlers: bool) -> Result<(RelayBus, Tables)> {
         )
         .into());
     }
-    let store = SqliteStore::from_url(url)?
-        .foreign_keys(true)
-        .build()
-        .await?;
+    let store = SqliteStore::from_url(url)?.build().await?;
     Ok((
         build(store, &Tables::Sqlite, runs_handlers)?,
         Tables::Sqlite,

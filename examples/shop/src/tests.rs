@@ -176,7 +176,7 @@ impl Test {
 
     async fn with(first_status: Option<StatusCode>, run: Option<&Run>) -> Self {
         let folder = tempfile::tempdir().unwrap();
-        let store = Store::builder(folder.path().join("test.db")).foreign_keys(true);
+        let store = Store::builder(folder.path().join("test.db"));
         let store = store.timers(true).build().await.unwrap();
         store.setup().await.unwrap();
         let sent = Arc::default();

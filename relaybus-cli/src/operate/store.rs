@@ -352,9 +352,6 @@ fn place(options: &Options) -> Result<Place> {
     }
     Ok(Place::Sqlite(
         builder
-            // The CLI writes only to the store's tables, so the warning about the application's foreign keys does not
-            // apply.
-            .foreign_keys(false)
             .table_prefix(prefix)
             .completion_history(history)
             .scheduling(options.scheduling)

@@ -13,6 +13,7 @@ use relaybus::{BoxError, DispatcherOptions, Envelope, Event, EventBatch, Handler
 use relaybus_servers::wait::Wait;
 use relaybus_servers::{Folder, programs, tools};
 use relaybus_stores::SqliteStore;
+use relaybus_stores::sqlite::Durability;
 use serde::{Deserialize, Serialize};
 use tokio::runtime::Runtime;
 
@@ -74,7 +75,11 @@ impl Evening {
     pub(crate) fn on_sqlite() -> Self {
         let variables = vec![("RELAYBUS_STORE", "orders.db".to_owned())];
         Self::on(variables, async |folder| {
-            SqliteStore::open(folder.join("orders.db")).await.unwrap()
+            SqliteStore::builder(folder.join("orders.db"))
+                .durability(Durability::Normal)
+                .build()
+                .await
+                .unwrap()
         })
     }
 

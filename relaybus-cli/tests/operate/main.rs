@@ -12,6 +12,8 @@ mod blocker;
 mod browser;
 mod causes;
 mod commands;
+#[cfg(target_os = "linux")]
+mod containers;
 mod find;
 mod incident_drill;
 mod incidents;

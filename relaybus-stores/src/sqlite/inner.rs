@@ -1,7 +1,7 @@
 //! The state that all clones of a store share, and the helper methods that run statements on its connections.
 
 use std::path::PathBuf;
-use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
+use std::sync::atomic::{AtomicI64, Ordering};
 use std::sync::{Arc, Mutex};
 
 use relaybus::store::{Database, Share, Watchers};
@@ -44,8 +44,6 @@ pub(super) struct Inner {
     pub(super) watchers: Watchers,
     pub(super) own_commits: Arc<OwnCommits>,
     pub(super) can_watch: bool,
-    /// Whether the file is mounted without its folder.
-    pub(super) is_mounted: bool,
     pub(super) statement_caches: StatementCaches,
     pub(super) share: Share,
     pub(super) held: Mutex<HeldLeases>,
@@ -55,9 +53,6 @@ pub(super) struct Inner {
     pub(super) purge_cursor: AtomicI64,
     /// The device and inode of the database file, once known. They reveal when the file was deleted or replaced.
     pub(super) file: Mutex<Option<(u64, u64)>>,
-    /// Whether the store has logged its one-time warning that the file has foreign keys which its connections do not
-    /// enforce.
-    pub(super) has_warned: AtomicBool,
 }
 
 impl Inner {

@@ -7,8 +7,7 @@
 //! ```no_run
 //! # async fn example() -> relaybus::Result<()> {
 //! use relaybus_stores::SqliteStore;
-//! use relaybus_stores::sqlite::Durability;
-//! let store = SqliteStore::builder("data/app.db").foreign_keys(true).durability(Durability::Full).build().await?;
+//! let store = SqliteStore::open("data/app.db").await?;
 //! # Ok(()) }
 //! ```
 //!
@@ -17,7 +16,7 @@
 //! - SQLite has a single write lock, and every open transaction holds it, including that of a transactional
 //!   handler. Keep transactions short.
 //! - The file must be on a local disk, because the write-ahead log needs shared memory.
-//! - In a container, mount the file's folder. If the file is mounted alone, commits can be lost.
+//! - In a container, mount the file's folder. The store rejects a file that is mounted alone.
 //! - Do not copy the database files from within a process that uses them. Back up with `VACUUM INTO` on a
 //!   [`SqliteStore::reader`].
 //! - An event can be at most 256 MiB.
@@ -63,7 +62,7 @@
 //! | `server_time` | `None`, because all workers are on one machine |
 //!
 //! Each race condition is documented in the private module that handles it: `clock` (clock jumps), `claim` (lost
-//! results and stale completions), `lease` (takeover), `lease/liveness_lock` (detecting dead processes), `settle`,
+//! results, stale completions and power failures), `lease` (takeover), `lease/liveness_lock` (detecting dead processes), `settle`,
 //! `retention/purge`, `append`, `operate` (admin actions concurrent with workers), and `transaction`,
 //! `transaction_pool`, `fair_lock` and `writer` in `connection`.
 
@@ -86,7 +85,7 @@ mod timers;
 mod wakeups;
 
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
+use std::sync::atomic::{AtomicI64, Ordering};
 use std::sync::{Arc, Mutex};
 
 use futures_util::future::BoxFuture;
@@ -261,6 +260,7 @@ impl SqliteStore {
         let inner = Inner {
             writer: Writer::new(
                 options.clone(),
+                builder.durability,
                 Arc::clone(&gate),
                 Arc::clone(&counters),
                 database.clone(),
@@ -274,7 +274,6 @@ impl SqliteStore {
             transactions: Arc::new(TransactionPool::new(options, &sql)),
             neighbours,
             can_watch: wakeups::can_watch(&path),
-            is_mounted: connection::mount::warn_if_mounted(&path),
             statement_caches: connection::statement_cache::StatementCaches::default(),
             liveness_locks: LivenessLocks::new(&path),
             path,
@@ -290,7 +289,6 @@ impl SqliteStore {
             counters,
             purge_cursor: AtomicI64::new(0),
             file: Mutex::default(),
-            has_warned: AtomicBool::new(false),
         };
         Ok(Self {
             inner: Arc::new(inner),
@@ -303,8 +301,9 @@ impl SqliteStoreBuilder {
     ///
     /// # Errors
     /// `RELAYBUS_CONFIGURATION` when an option is invalid or the path is unusable. A path is unusable if it is a
-    /// directory, a device or a hard link, or if its parent directory does not exist. The same error is returned if the
-    /// file belongs to another application, or if unrelated tables in it already use the store's table names.
+    /// directory, a device, a hard link or a file that is mounted without its folder, or if its parent directory does
+    /// not exist. The same error is returned if the file belongs to another application, or if unrelated tables in it
+    /// already use the store's table names.
     ///
     /// `RELAYBUS_ERROR` when the file exists but is not a SQLite database, is corrupt, or is not readable.
     ///
@@ -504,14 +503,6 @@ impl EventStore for SqliteStore {
         self.inner.transactions.close().await;
         self.inner.readers.close().await;
         self.inner.admin_pool.close().await;
-        if self.inner.is_mounted
-            && let Err(error) = boxed(self.inner.checkpoint()).await
-        {
-            tracing::warn!(
-                error = %relaybus::__private::Escaped(&error),
-                "could not checkpoint the mounted database file, so its latest commits can be lost: mount the folder instead"
-            );
-        }
         Ok(())
     }
 

@@ -30,10 +30,10 @@ const LOG_LIMIT: u64 = 64 * 1024 * 1024;
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Durability {
     /// A commit survives a crash or kill of the process. A power failure or an operating system crash may lose the
-    /// most recent transactions, but never part of a transaction. This is the default.
-    #[default]
+    /// most recent transactions, but never part of a transaction. Commits do not wait for the disk.
     Normal,
-    /// A commit also survives a power failure, because every commit waits until the data is on disk.
+    /// A commit also survives a power failure, because it waits until the data is on disk. This is the default.
+    #[default]
     Full,
 }
 
@@ -44,7 +44,7 @@ pub enum Durability {
 pub struct SqliteStoreBuilder {
     pub(super) path: PathBuf,
     pub(super) durability: Durability,
-    pub(super) foreign_keys: Option<bool>,
+    pub(super) foreign_keys: bool,
     pub(super) prefix: String,
     pub(super) history: bool,
     pub(super) scheduling: bool,
@@ -58,7 +58,7 @@ impl SqliteStoreBuilder {
         Self {
             path,
             durability: Durability::default(),
-            foreign_keys: None,
+            foreign_keys: true,
             prefix: DEFAULT_TABLE_PREFIX.to_owned(),
             history: false,
             scheduling: false,
@@ -68,7 +68,7 @@ impl SqliteStoreBuilder {
         }
     }
 
-    /// Sets which failures a committed transaction survives. Defaults to [`Durability::Normal`].
+    /// Sets which failures a committed transaction survives. Defaults to [`Durability::Full`].
     pub fn durability(mut self, durability: Durability) -> Self {
         self.durability = durability;
         self
@@ -77,12 +77,11 @@ impl SqliteStoreBuilder {
     /// Sets whether the store's connections enforce foreign keys, including actions such as `ON DELETE CASCADE`. This
     /// applies to your own statements in `bus.transaction` and in transactional handlers.
     ///
-    /// Pass `true` in new programs, so that these connections behave like sqlx's own. The default is `false`, because
-    /// existing programs may rely on it. If you do not call this method and the file has a foreign key, the store logs
-    /// a warning.
+    /// Defaults to `true`, as on sqlx's own connections. Pass `false` for a store whose transactions rebuild a parent
+    /// table, because `PRAGMA foreign_keys` has no effect inside a transaction.
     #[doc(alias = "cascade")]
     pub fn foreign_keys(mut self, enforce: bool) -> Self {
-        self.foreign_keys = Some(enforce);
+        self.foreign_keys = enforce;
         self
     }
 
@@ -192,7 +191,7 @@ impl SqliteStoreBuilder {
             // or corrupt the file during a checkpoint. Other systems ignore both settings.
             .pragma("fullfsync", fullfsync)
             .pragma("checkpoint_fullfsync", "ON")
-            .foreign_keys(self.foreign_keys.unwrap_or(false))
+            .foreign_keys(self.foreign_keys)
             .busy_timeout(BUSY_TIMEOUT)
             .row_buffer_size(ROW_BUFFER)
             .statement_cache_capacity(STATEMENTS)
@@ -299,6 +298,7 @@ pub(super) fn resolve(path: &Path) -> Result<PathBuf> {
         }
         Err(error) => Err(no_folder(path, &error)),
     }?;
+    reject_mount_point(&resolved)?;
     // On Windows, a canonical path begins with `\\?\`. SQLite takes that for a network share, and locks the log differently.
     Ok(dunce::simplified(&resolved).to_owned())
 }
@@ -308,6 +308,25 @@ fn no_folder(path: &Path, error: &std::io::Error) -> Error {
         "`{}` is not accessible ({error}): create its directory first, and give this process read and write permission there",
         path.display()
     ))
+}
+
+/// Rejects a file that is mounted without its folder. Its write-ahead log would end with the container, and so would the
+/// commits in that log. `path` must be absolute, without symbolic links.
+fn reject_mount_point(path: &Path) -> Result<()> {
+    // Only Linux has this list. A device number would not reveal a bind mount from the same file system.
+    let mounts: Vec<u8> = std::fs::read("/proc/self/mountinfo").unwrap_or_default();
+    let mut listed: String = path.to_string_lossy().into_owned();
+    for special in ['\\', ' ', '\t', '\n'] {
+        listed = listed.replace(special, &format!("\\{:03o}", u32::from(special)));
+    }
+    let is_listed = |line: &str| line.split(' ').nth(4) == Some(&listed);
+    if String::from_utf8_lossy(&mounts).lines().any(is_listed) {
+        return Err(Error::configuration(format!(
+            "`{}` is mounted without its folder, so the commits in its write-ahead log would be lost when the container ends: mount the folder instead",
+            path.display()
+        )));
+    }
+    Ok(())
 }
 
 /// Rejects a file with several hard links. SQLite derives the name of the write-ahead log from the file's name, so two

@@ -87,7 +87,6 @@ statements! {
         set_error_ids;
         set_moved;
         settings;
-        table_with_foreign_key;
         upgrade_from_1 = upgrade + first;
         upgrade_from_2 = upgrade;
     }

@@ -188,7 +188,7 @@ async fn a_handlers_changes_to_its_connection_do_not_leak_into_later_transaction
         "PRAGMA query_only = ON",
         "PRAGMA locking_mode = EXCLUSIVE",
         "PRAGMA busy_timeout = 0",
-        "PRAGMA foreign_keys = ON; COMMIT; PRAGMA foreign_keys = ON",
+        "PRAGMA foreign_keys = OFF; COMMIT; PRAGMA foreign_keys = OFF",
         "PRAGMA recursive_triggers = ON",
         "PRAGMA ignore_check_constraints = ON",
         "CREATE TEMP TABLE relaybus_events (x)",
@@ -207,7 +207,7 @@ async fn a_handlers_changes_to_its_connection_do_not_leak_into_later_transaction
                         || (SELECT timeout FROM pragma_busy_timeout) || (SELECT foreign_keys FROM pragma_foreign_keys) \
                         || (SELECT count(*) FROM pragma_database_list) || (SELECT count(*) FROM sqlite_temp_schema)";
                     let state: String = sqlx::query_scalar(seen).fetch_one(&mut **tx).await?;
-                    assert_eq!(state, "0normal5000020", "{change}");
+                    assert_eq!(state, "0normal5000120", "{change}");
                     bus.publish(tx, note("SELECT 1")).await?;
                     Ok(())
                 })

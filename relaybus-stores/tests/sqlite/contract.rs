@@ -7,6 +7,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use relaybus::store::EventStore;
 use relaybus_servers::halves;
 use relaybus_stores::SqliteStore;
+use relaybus_stores::sqlite::Durability;
 use relaybus_testing::StoreFactory;
 use tempfile::TempDir;
 
@@ -31,6 +32,7 @@ impl SqliteFactory {
 
     async fn open(&self, path: &Path) -> SqliteStore {
         SqliteStore::builder(path)
+            .durability(Durability::Normal)
             .completion_history(self.history)
             .scheduling(self.scheduling)
             .timers(true)

@@ -16,7 +16,7 @@ use relaybus::{
     store::EventStore,
 };
 use relaybus_stores::SqliteStore;
-use relaybus_stores::sqlite::SqliteSession;
+use relaybus_stores::sqlite::{Durability, SqliteSession};
 use tempfile::TempDir;
 
 pub(crate) use relaybus_testing::store_suite::kit::{LEASE, handler};
@@ -90,9 +90,14 @@ impl Fixture {
     }
 }
 
+/// Opens a store whose commits do not wait for the disk, which keeps the tests fast.
 pub(crate) async fn open(path: &Path) -> SqliteStore {
     raise_open_file_limit();
-    SqliteStore::open(path).await.unwrap()
+    SqliteStore::builder(path)
+        .durability(Durability::Normal)
+        .build()
+        .await
+        .unwrap()
 }
 
 /// macOS allows 256 open files by default, which is too few for the stores of many parallel tests.

@@ -9,8 +9,7 @@ use relaybus_stores::sqlite::{Durability, SqliteTransaction};
 use sqlx::sqlite::{SqliteConnectOptions, SqliteConnection};
 use sqlx::{AssertSqlSafe, ConnectOptions, Connection, Executor, Row};
 
-use crate::kit::{Fixture, Worker, at, execute, fresh};
-use crate::log::Warnings;
+use crate::kit::{Fixture, at, execute, fresh};
 
 const PAGE: &str = include_str!("../../../docs/stores/sqlite.md");
 
@@ -62,18 +61,14 @@ async fn only_the_listed_settings_differ_from_those_of_sqlx() {
     let options = SqliteConnectOptions::new().filename(path);
     let defaults = settings(&mut options.connect().await.unwrap()).await;
     assert!(defaults.len() > 50, "{defaults:?}");
-    let builder = || SqliteStore::builder(path).foreign_keys(true);
+    let builder = || SqliteStore::builder(path);
     let cases = [
         (
             builder(),
-            "checkpoint_fullfsync journal_size_limit synchronous temp_store",
-        ),
-        (
-            builder().durability(Durability::Full),
             "checkpoint_fullfsync fullfsync journal_size_limit temp_store",
         ),
         (
-            SqliteStore::builder(path),
+            builder().durability(Durability::Normal).foreign_keys(false),
             "checkpoint_fullfsync foreign_keys journal_size_limit synchronous temp_store",
         ),
     ];
@@ -102,46 +97,24 @@ async fn only_the_listed_settings_differ_from_those_of_sqlx() {
     }
 }
 
-/// `start` warns if the option is unset.
 #[tokio::test]
-async fn foreign_keys_are_enforced_only_if_the_option_is_enabled() {
-    for (option, sets_up) in [
-        (Some(true), true),
-        (Some(false), true),
-        (None, true),
-        (None, false),
-    ] {
+async fn a_new_user_inherits_no_rows_of_a_deleted_one_unless_foreign_keys_are_disabled() {
+    for disables in [false, true] {
         let fixture = Fixture::new().await;
         execute(fixture.store.path(), USERS.to_owned()).await;
-        let builder = SqliteStore::builder(fixture.store.path());
-        let builder = option
-            .into_iter()
-            .fold(builder, |builder, on| builder.foreign_keys(on));
-        let bus = RelayBus::builder(builder.build().await.unwrap()).setup_store(sets_up);
-        let (bus, warnings) = (bus.build().unwrap(), Warnings::collect());
-        bus.start().await.unwrap();
-        assert_eq!(
-            warnings.count("foreign keys"),
-            usize::from(option.is_none())
-        );
-        let left = bus.transaction(async |tx| -> Result<i64, BoxError> {
-            tx.execute("DELETE FROM users").await?;
-            Ok(count(tx, "addresses").await)
+        let mut builder = SqliteStore::builder(fixture.store.path());
+        if disables {
+            builder = builder.foreign_keys(false);
+        }
+        let bus = RelayBus::builder(builder.build().await.unwrap())
+            .build()
+            .unwrap();
+        let inherited = bus.transaction(async |tx| -> Result<i64, BoxError> {
+            tx.execute("DELETE FROM users; INSERT INTO users DEFAULT VALUES")
+                .await?;
+            Ok(count(tx, "addresses JOIN users ON id = user_id").await)
         });
-        assert_eq!(left.await.unwrap(), i64::from(option != Some(true)));
-        bus.stop().await.unwrap();
-    }
-}
-
-#[tokio::test]
-async fn a_worker_warns_once_about_foreign_keys_that_are_created_after_its_start() {
-    let warnings = Warnings::collect();
-    let fixture = Fixture::new().await;
-    let mut worker = Worker::new(&fixture.store, at(0)).await;
-    for (change, expected) in [("CREATE TABLE a (x)", 0), (USERS, 1), ("DROP TABLE a", 1)] {
-        execute(fixture.store.path(), change.to_owned()).await;
-        worker.sweep(1, at(0)).await.unwrap();
-        assert_eq!(warnings.count("foreign keys"), expected, "{change}");
+        assert_eq!(inherited.await.unwrap(), i64::from(disables));
     }
 }
 
@@ -149,8 +122,7 @@ async fn a_worker_warns_once_about_foreign_keys_that_are_created_after_its_start
 async fn a_deferred_foreign_key_fails_the_commit_and_stores_no_event() {
     let fixture = Fixture::new().await;
     execute(fixture.store.path(), USERS.to_owned()).await;
-    let builder = SqliteStore::builder(fixture.store.path()).foreign_keys(true);
-    let store = builder.build().await.unwrap();
+    let store = SqliteStore::open(fixture.store.path()).await.unwrap();
     for (user, is_valid) in [(1, true), (2, false), (1, true)] {
         let mut transaction = begin(&store).await;
         let insert = sqlx::query("INSERT INTO invoices VALUES (?)").bind(user);

@@ -44,6 +44,8 @@ mod peers;
 mod permissions;
 mod plans;
 mod poison_messages;
+#[cfg(all(target_os = "linux", target_env = "gnu"))]
+mod power_failures;
 mod processes;
 mod recipes;
 #[path = "../shared/requeue_costs.rs"]

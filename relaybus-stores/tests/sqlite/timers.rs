@@ -8,6 +8,7 @@ use std::time::Duration;
 use relaybus::store::timers::{TimerFound, TimerQuery};
 use relaybus::store::{EventStore, StoreTransaction};
 use relaybus_stores::SqliteStore;
+use relaybus_stores::sqlite::Durability;
 use relaybus_testing::store_suite::kit::{at, begin};
 use sqlx::sqlite::{SqliteConnectOptions, SqliteConnection};
 use sqlx::{AssertSqlSafe, ConnectOptions, Connection, Executor};
@@ -18,6 +19,7 @@ use crate::timer_rules::{self, all, bus, firing, set};
 
 async fn open(path: &Path) -> SqliteStore {
     SqliteStore::builder(path)
+        .durability(Durability::Normal)
         .timers(true)
         .build()
         .await

@@ -32,7 +32,7 @@ pub use certificates::Certificates;
 pub use child::ChildProcess;
 pub use collector::Collector;
 pub use kafka::Kafka;
-pub use machine::{Folder, free_port, is_root, listens, run, variable};
+pub use machine::{Folder, free_port, is_root, listens, run, variable, with_bind_mount};
 pub use process::Process;
 pub use proxy::Proxy;
 pub use service::{Running, Service, Started};

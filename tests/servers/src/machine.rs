@@ -89,6 +89,25 @@ pub fn is_root() -> bool {
     id.is_ok_and(|output| output.stdout.trim_ascii() == b"0")
 }
 
+/// A command that runs its arguments in a new mount namespace, in which `source` is mounted at `target`. Returns `None` if
+/// the system allows neither that nor a user namespace.
+pub fn with_bind_mount(source: &Path, target: &Path) -> Option<Command> {
+    let container = || {
+        let mut command = Command::new("unshare");
+        command.args((!is_root()).then_some("--map-root-user"));
+        command.args([
+            "--mount",
+            "sh",
+            "-c",
+            r#"mount --bind "$0" "$1" && shift && exec "$@""#,
+        ]);
+        command.args([source, target]);
+        command
+    };
+    let probe = container().arg("true").output().ok()?;
+    probe.status.success().then(container)
+}
+
 /// Runs a command in `/` with no input, and waits for it to exit.
 ///
 /// # Errors

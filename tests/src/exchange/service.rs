@@ -15,6 +15,7 @@ use relaybus::trace::{TRACEPARENT, TraceContext, TraceSpan, Tracer, trace_contex
 use relaybus::transport::ReceiveOutcome;
 use relaybus::{DispatcherOptions, Envelope, Error, Event, RelayBus, Route, consumer, handlers};
 use relaybus_stores::SqliteStore;
+use relaybus_stores::sqlite::Durability;
 use rustix::process::{Signal, getpid, kill_process};
 use sqlx::SqliteConnection;
 use tokio::signal::unix::{SignalKind, signal};
@@ -86,7 +87,10 @@ impl Site {
     }
 
     pub(super) async fn ledger<B: Broker>(&self) -> Result<RelayBus<SqliteStore>> {
-        let store = SqliteStore::open(self.folder.join("ledger.db")).await?;
+        let store = SqliteStore::builder(self.folder.join("ledger.db"))
+            .durability(Durability::Normal)
+            .build()
+            .await?;
         let builder = self.builder::<B, Booked, _>(store, LEDGER, PAYMENTS)?;
         Ok(builder
             .handlers(handlers![book])

@@ -3,7 +3,6 @@
 use relaybus::clock::Timestamp;
 use relaybus::{AnyTransaction, RelayBus};
 use relaybus_stores::SqliteStore;
-use relaybus_stores::sqlite::Durability;
 use sqlx::sqlite::SqliteRow;
 use sqlx::{Row, SqliteConnection};
 
@@ -17,11 +16,8 @@ pub(crate) struct SqliteTables(SqliteStore);
 
 pub(crate) async fn open(url: &str) -> Result<(SqliteStore, SqliteTables)> {
     let store: SqliteStore = SqliteStore::from_url(url)?
-        .foreign_keys(true)
         .scheduling(true)
         .completion_history(true)
-        // If a power failure undid a reservation, its mail would be sent again.
-        .durability(Durability::Full)
         .build()
         .await?;
     Ok((store.clone(), SqliteTables(store)))

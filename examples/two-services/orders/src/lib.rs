@@ -65,10 +65,7 @@ impl Service {
     /// # Errors
     /// Fails if the database cannot be opened, or if an event that the service produces has no route.
     pub async fn start(directory: &Path, transport: Arc<dyn Transport>) -> Result<Self> {
-        let store = SqliteStore::builder(directory.join("orders.db"))
-            .foreign_keys(true)
-            .build()
-            .await?;
+        let store = SqliteStore::open(directory.join("orders.db")).await?;
         let bus = builder(store, transport).route(route()).build()?;
         // Create the service's table in the store's database before any handler runs.
         bus.store().setup().await?;

@@ -8,6 +8,14 @@
 //! Invariant: the returned deliveries are read and marked as claimed in one transaction, and SQLite has only one
 //! writer. No other session can therefore claim them in between.
 //!
+//! Invariant: with `Durability::Full`, a power failure can undo only lease renewals and claims for transactional
+//! handlers. A cycle that writes nothing else does not wait for the disk. That is safe for three reasons:
+//! - The write-ahead log is recovered in order, and a sync covers all earlier commits of every connection. A claim is
+//!   therefore undone only if its handler has committed nothing, and the delivery is then pending in its old position.
+//! - The failure ends every session on the file, so no worker still relies on the claim or the lease.
+//! - The undone attempt is not counted, but its writes are gone too. Any other handler has effects that remain, so its
+//!   claim waits for the disk. Otherwise `redelivered` would be false on its second run.
+//!
 //! Races, and how each is handled:
 //! - *The result is lost*, because the future is dropped. Rows are then claimed, but no handler runs them. The session
 //!   therefore sets the flag `in_flight_uncertain` before each claim. If its next cycle finds the flag still set, it
@@ -30,7 +38,7 @@ use std::sync::atomic::Ordering;
 use relaybus::store::{
     ClaimRequest, Completed, HandlerSlots, PauseSet, Settled, Turn, TurnRequest,
 };
-use relaybus::{Result, clock::Timestamp};
+use relaybus::{Result, clock::Timestamp, registry::HandlerId};
 use sqlx::Row;
 
 use super::connection::call::{rows, run};
@@ -38,6 +46,7 @@ use super::connection::fair_lock::Role;
 use super::error::is_unmatched;
 use super::inner::Inner;
 use super::lease::session::{LastClaim, SqliteSession};
+use super::options::Durability;
 use crate::background::instant;
 use crate::sqlite::encoding::args::Binds;
 use statement::ClaimPlan;
@@ -89,14 +98,23 @@ impl Inner {
                 turn.more = true;
                 break;
             }
-            // To avoid the write lock, a cycle with no completions or renewal first checks with a plain read (`is_due`)
+            // To avoid the write lock, a cycle with no completions or renewal first checks with a plain read (`first_due`)
             // whether anything is due. `only_searches` skips even that read: the cycle claims nothing and only looks
-            // for priority or tenant queues that have deliveries. The pauses must be loaded already, because `is_due`
+            // for priority or tenant queues that have deliveries. The pauses must be loaded already, because `first_due`
             // would otherwise load them.
             let only_searches =
                 handlers.is_empty() && !request.searches.is_empty() && session.paused.is_some();
-            if !settles && (only_searches || !self.is_due(session, request.now, &handlers).await?) {
-                continue;
+            if !settles {
+                if only_searches {
+                    continue;
+                }
+                let Some(due) = self.first_due(session, request.now, &handlers).await? else {
+                    continue;
+                };
+                // Nothing is due for the other handlers then. Without them, the claim need not wait for the disk.
+                if session.transactional.contains(&due) {
+                    handlers.retain(|slots| session.transactional.contains(&slots.handler));
+                }
             }
             // Remove paused handlers again. In a session's first cycle, the list of pauses may have been loaded only
             // after `handlers` was chosen.
@@ -126,15 +144,18 @@ impl Inner {
         Ok(turn)
     }
 
-    /// Returns whether one of the handlers has a due delivery, without taking the write lock. Fails with `SessionLost`
-    /// if a takeover has fenced the session (marked it as ended) or deleted it.
-    async fn is_due(
+    /// Returns a handler that has a due delivery, without taking the write lock. It is transactional only if no other
+    /// kind of handler has one. Fails with `SessionLost` if a takeover has fenced the session (marked it as ended) or
+    /// deleted it.
+    async fn first_due(
         &self,
         session: &mut SqliteSession,
         now: Timestamp,
         handlers: &[&HandlerSlots],
-    ) -> Result<bool> {
-        let call = statement::probe(self, session, now, handlers);
+    ) -> Result<Option<HandlerId>> {
+        let mut handlers = handlers.to_vec();
+        handlers.sort_by_key(|slots| session.transactional.contains(&slots.handler));
+        let call = statement::probe(self, session, now, &handlers);
         self.counters.reads.fetch_add(1, Ordering::Relaxed);
         let outcomes = match run(self.session_connection(session).await?, call).await {
             Ok(outcomes) => outcomes,
@@ -146,15 +167,15 @@ impl Inner {
         if session.paused.is_none() {
             session.paused = Some(self.column(crate::sqlite::lease::paused::read(&outcomes))?);
         }
-        let (alive, due) = match rows(&outcomes).first() {
+        let (alive, due): (bool, Option<String>) = match rows(&outcomes).first() {
             Some(row) => self.column(
                 row.try_get(0)
                     .and_then(|alive| Ok((alive, row.try_get(1)?))),
             )?,
-            None => (false, false),
+            None => (false, None),
         };
         if alive {
-            Ok(due)
+            Ok(due.map(HandlerId::stored))
         } else {
             Err(self.lost(session))
         }
@@ -170,7 +191,19 @@ impl Inner {
     ) -> Result<()> {
         let call = statement::turn(self, session.id, request, completed, plan);
         session.in_flight_uncertain = true;
-        let outcomes = match self.writer.run(Role::Background, vec![call]).await {
+        let mut claimed_for = plan.iter().flat_map(|plan| &plan.handlers);
+        let may_be_undone = completed.is_empty()
+            && claimed_for.all(|slots| session.transactional.contains(&slots.handler));
+        let needed = if may_be_undone {
+            Durability::Normal
+        } else {
+            Durability::Full
+        };
+        let outcomes = match self
+            .writer
+            .run_with(needed, Role::Background, vec![call])
+            .await
+        {
             Ok(results) => results.into_iter().next().unwrap_or_default(),
             Err(error) if is_unmatched(&error) => {
                 (session.in_flight_uncertain, session.had_unmatched_write) = (false, true);

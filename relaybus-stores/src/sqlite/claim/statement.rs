@@ -194,7 +194,7 @@ pub(crate) fn turn(
     Call::new(&statement, binds)
 }
 
-/// Builds the read-only call that checks whether the session is alive, and whether a handler has a due delivery.
+/// Builds the read-only call that checks whether the session is alive, and finds the first handler with a due delivery.
 pub(crate) fn probe(
     inner: &Inner,
     session: &SqliteSession,

@@ -6,7 +6,6 @@ pub(super) mod call;
 pub(super) mod fair_lock;
 pub(super) mod files;
 mod hooks;
-pub(super) mod mount;
 pub(super) mod neighbours;
 pub(super) mod pool;
 mod same_file;

@@ -22,8 +22,6 @@ use crate::machine::IS_LINUX;
 const WRITER_BYTE: u64 = 120;
 /// The offset of the byte in the `-shm` file that a process locks for as long as it has a connection open.
 const CONNECTED_BYTE: u64 = 128;
-/// The bytes in the `-shm` file of which a read transaction locks one while it uses the log.
-const READER_BYTES: [u64; 4] = [124, 125, 126, 127];
 const MARKER_SUFFIX: &str = ".relaybus-pool";
 /// The shortest time between two searches of `/proc` for connections to the file that no store has opened.
 const SEARCH_INTERVAL: Duration = Duration::from_secs(1);
@@ -95,12 +93,6 @@ impl Neighbours {
 pub(crate) fn writer(path: &Path) -> Option<(u32, String)> {
     let process: u32 = lock_holders(path, WRITER_BYTE)?.pop()?;
     Some((process, name_in(Path::new(&format!("/proc/{process}")))?))
-}
-
-/// Whether a read transaction that this process can see is using the log. This call blocks.
-pub(crate) fn has_reader(path: &Path) -> bool {
-    let is_locked = |byte| lock_holders(path, byte).is_some_and(|holders| !holders.is_empty());
-    READER_BYTES.into_iter().any(is_locked)
 }
 
 fn is_marked(path: &Path) -> bool {

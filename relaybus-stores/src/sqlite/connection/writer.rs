@@ -1,4 +1,7 @@
-//! The single connection on which the store runs its own write transactions.
+//! Runs the store's own write transactions, one at a time.
+//!
+//! They share one connection. With `Durability::Full`, a second connection runs those that need not wait for the disk.
+//! Switching `PRAGMA synchronous` on the first would cost two statements each time.
 //!
 //! Invariant: a transaction runs to its end or is rolled back, even if the caller's future is dropped. It normally runs
 //! in the caller's own task, which avoids the latency of waking another task. If the future is dropped midway, a
@@ -23,7 +26,7 @@ use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use relaybus::store::Database;
-use sqlx::sqlite::{SqliteConnectOptions, SqliteConnection};
+use sqlx::sqlite::{SqliteConnectOptions, SqliteConnection, SqliteSynchronous};
 use sqlx::{ConnectOptions, Connection, Executor};
 use tokio::sync::Mutex;
 
@@ -31,6 +34,7 @@ use super::call::{Call, Outcome, run};
 use super::fair_lock::{FairLock, Role};
 use crate::background::{elapsed_since, instant};
 use crate::sqlite::error;
+use crate::sqlite::options::Durability;
 
 /// A write that takes longer has probably waited for another transaction's lock.
 const SLOW_WRITE: Duration = Duration::from_millis(100);
@@ -38,7 +42,7 @@ const SLOW_WRITE: Duration = Duration::from_millis(100);
 /// The results of one transaction: a list for each SQL script in it, with one [`Outcome`] per statement.
 type CallResults = Vec<Vec<Outcome>>;
 
-/// Owns a store's write connection, and runs one transaction at a time on it.
+/// Owns a store's write connections, and runs one transaction at a time on them.
 #[derive(Debug)]
 pub(crate) struct Writer {
     state: Arc<Mutex<State>>,
@@ -105,15 +109,18 @@ impl Counters {
 impl Writer {
     pub(crate) fn new(
         options: SqliteConnectOptions,
+        durability: Durability,
         gate: Arc<FairLock>,
         counters: Arc<Counters>,
         database: Database,
     ) -> Self {
         let state = State {
             options,
+            durability,
             gate: Arc::clone(&gate),
             counters,
             connection: None,
+            unsynced: None,
         };
         Self {
             state: Arc::new(Mutex::new(state)),
@@ -130,6 +137,16 @@ impl Writer {
         role: Role,
         calls: Vec<Call>,
     ) -> Result<CallResults, sqlx::Error> {
+        self.run_with(Durability::Full, role, calls).await
+    }
+
+    /// Like [`Self::run`], but the commit waits for the disk only if both `needed` and the store's durability ask for that.
+    pub(crate) async fn run_with(
+        &self,
+        needed: Durability,
+        role: Role,
+        calls: Vec<Call>,
+    ) -> Result<CallResults, sqlx::Error> {
         error::reject_nested_write(&self.database)?;
         let _place = self.gate.place();
         let mut state = Arc::clone(&self.state).lock_owned().await;
@@ -138,7 +155,7 @@ impl Writer {
         }
         FinishOnDrop::new(async move {
             let began = instant();
-            let results = state.transact(role, calls).await;
+            let results = state.transact(needed, role, calls).await;
             state.counters.write_took(elapsed_since(began), &results);
             results
         })
@@ -150,11 +167,14 @@ impl Writer {
         self.run(Role::Foreground, Vec::new()).await.map(drop)
     }
 
-    /// Waits for the running and queued transactions to end, then closes the connection.
+    /// Waits for the running and queued transactions to end, then closes the connections.
     pub(crate) async fn close(&self) {
         let mut state = self.state.lock().await;
         self.force_close();
-        if let Some(connection) = state.connection.take() {
+        for connection in [state.unsynced.take(), state.connection.take()]
+            .into_iter()
+            .flatten()
+        {
             // An error while closing does not affect committed data, so it is ignored.
             let _ = connection.close().await;
         }
@@ -202,15 +222,32 @@ impl<T: Send + 'static> Drop for FinishOnDrop<T> {
 #[derive(Debug)]
 struct State {
     options: SqliteConnectOptions,
+    durability: Durability,
     gate: Arc<FairLock>,
     counters: Arc<Counters>,
     connection: Option<SqliteConnection>,
+    unsynced: Option<SqliteConnection>,
 }
 
 impl State {
-    async fn transact(&mut self, role: Role, calls: Vec<Call>) -> Result<CallResults, sqlx::Error> {
-        let mut connection = match self.connection.take() {
+    async fn transact(
+        &mut self,
+        needed: Durability,
+        role: Role,
+        calls: Vec<Call>,
+    ) -> Result<CallResults, sqlx::Error> {
+        let skips_sync = needed == Durability::Normal && self.durability == Durability::Full;
+        let idle = if skips_sync {
+            &mut self.unsynced
+        } else {
+            &mut self.connection
+        };
+        let mut connection = match idle.take() {
             Some(connection) => connection,
+            None if skips_sync => {
+                let options = self.options.clone().synchronous(SqliteSynchronous::Normal);
+                options.connect().await?
+            }
             None => self.options.connect().await?,
         };
         let permit = self.gate.enter(role).await;
@@ -224,14 +261,14 @@ impl State {
                     let rolled_back = connection.execute("ROLLBACK").await;
                     let gone = rolled_back.is_err_and(|error| error::ends_transaction(&error));
                     if !gone && !error::ends_transaction(&failure) {
-                        self.connection = Some(connection);
+                        *idle = Some(connection);
                     }
                     return Err(failure);
                 }
             }
         }
         drop(permit);
-        self.connection = Some(connection);
+        *idle = Some(connection);
         Ok(results)
     }
 }

@@ -147,6 +147,7 @@ impl Inner {
             after_crash: request.after_crash.clone(),
             parking: request.parking.clone(),
             scheduled: request.scheduled.clone(),
+            transactional: request.transactional.clone(),
             paused: None,
         })
     }

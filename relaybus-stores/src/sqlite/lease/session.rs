@@ -42,6 +42,8 @@ pub struct SqliteSession {
     /// The handlers that use priorities or tenants. The session claims their deliveries only from the queues that the
     /// dispatcher names, and leaves them out of ordinary claims.
     pub(crate) scheduled: Vec<HandlerId>,
+    /// The handlers that run inside the transaction that completes their delivery. Their claims do not wait for the disk.
+    pub(crate) transactional: Vec<HandlerId>,
     /// The session's copy of the paused handlers and keys, which claims skip. It is `None` until the first dispatch
     /// cycle.
     pub(crate) paused: Option<PauseSet>,

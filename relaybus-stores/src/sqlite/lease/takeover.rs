@@ -110,7 +110,6 @@ impl Inner {
         let has_changed: bool = version != session.schema_version;
         if has_changed {
             session.takeover.grace.start(request.steady);
-            self.warn_about_foreign_keys().await;
         }
         if has_changed || session.had_unmatched_write {
             self.release_untracked(session, request.now).await?;

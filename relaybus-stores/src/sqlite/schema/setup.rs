@@ -226,7 +226,6 @@ impl Inner {
             self.write_one("write", lock, Binds::default()).await?;
         }
         self.remember_file();
-        self.warn_about_foreign_keys().await;
         Ok(())
     }
 }

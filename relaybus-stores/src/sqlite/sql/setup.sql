@@ -82,6 +82,3 @@ BEGIN IMMEDIATE; PRAGMA schema_version;
 -- name: load_schema
 -- A connection notices a new schema only when it reads a table. Until then, it prepares statements for the old one.
 PRAGMA schema_version; SELECT 1 FROM sqlite_schema WHERE 0;
-
--- name: table_with_foreign_key
-SELECT s.name FROM sqlite_schema s, pragma_foreign_key_list(s.name) WHERE s.type = 'table' LIMIT 1;

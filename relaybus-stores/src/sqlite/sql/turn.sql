@@ -21,14 +21,14 @@
 EXISTS (SELECT 1 FROM {sessions} WHERE id = :session AND expires_at >= 0)
 
 -- name: is_alive
-SELECT {>alive}, 0;
+SELECT {>alive}, NULL;
 {#first}{>paused}{/first}
 
 -- name: probe
--- Returns whether the session is still alive, and whether one of the handlers has a due delivery. Takes no write lock.
+-- Returns whether the session is still alive, and the first of the handlers that has a due delivery. Takes no write lock.
 -- A session's first check (the optional section `first`) also reads the paused handlers and keys.
 -- binds: session now handlers
-SELECT {>alive}, EXISTS ({#handlers " UNION ALL "}SELECT 1 FROM {ready} WHERE handler = :handlers.id AND due_at <= :now AND session IS NULL{>unpaused}{/handlers});
+SELECT {>alive}, ({#handlers " UNION ALL "}SELECT handler FROM {ready} WHERE handler = :handlers.id AND due_at <= :now AND session IS NULL{>unpaused}{/handlers});
 {#first}{>paused}{/first}
 
 -- name: paused

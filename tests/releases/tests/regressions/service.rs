@@ -16,6 +16,7 @@ use relaybus::{
     BoxError, DispatcherOptions, Envelope, Error, Event, EventBatch, Handler, RelayBus, RetryPolicy,
 };
 use relaybus_stores::mongodb::MongoOptions;
+use relaybus_stores::sqlite::Durability;
 use relaybus_stores::{MongoStore, PostgresStore, SqliteStore};
 use serde::{Deserialize, Serialize};
 use sqlx::sqlite::{SqliteConnectOptions, SqlitePool};
@@ -105,6 +106,7 @@ async fn main() -> Result {
         run(role, options.connect(url).await?, scheduling, own).await
     } else {
         let builder = SqliteStore::builder(url)
+            .durability(Durability::Normal)
             .scheduling(scheduling)
             .timers(timers);
         let pool = SqlitePool::connect_lazy_with(SqliteConnectOptions::new().filename(url));

@@ -13,6 +13,7 @@ use relaybus::retry::{Attempts, RetryOverrides};
 use relaybus::store::EventStore;
 use relaybus::{BoxError, Envelope, Event, EventBatch, Handler, HandlerContext, RelayBus};
 use relaybus_stores::mongodb::MongoOptions;
+use relaybus_stores::sqlite::Durability;
 use relaybus_stores::{PostgresStore, SqliteStore};
 use serde::{Deserialize, Serialize};
 
@@ -66,7 +67,8 @@ async fn main() -> Result {
     } else if url.starts_with("mongodb") {
         run(role, MongoOptions::new().connect(url).await?, trouble).await
     } else {
-        run(role, SqliteStore::open(url).await?, trouble).await
+        let builder = SqliteStore::builder(url).durability(Durability::Normal);
+        run(role, builder.build().await?, trouble).await
     }
 }
 
