@@ -196,9 +196,7 @@ fn worker(store: Doomed, journal: &Path, is_new: bool) -> Result<RelayBus<Doomed
             async {}
         })
     };
-    let builder = RelayBus::builder(store)
-        .source("worker")
-        .durable_subscriptions(true);
+    let builder = RelayBus::builder(store).source("worker");
     let builder = if is_new {
         let both = [Opened::TYPE, Closed::TYPE];
         builder

@@ -31,7 +31,6 @@ pub(crate) async fn work(
         }
     });
     let bus: RelayBus = RelayBus::builder(store)
-        .durable_subscriptions(true)
         .dispatcher(DispatcherOptions::default().lease("12s"))
         .handler(
             sync.global_concurrency(3)

@@ -28,10 +28,7 @@ relaybus::module! { name: billing, consumes: [OrderEvents], handlers: [invoice] 
 #[tokio::main]
 async fn main() -> Result<(), BoxError> {
     let store = relaybus_stores::SqliteStore::open("shop.db").await?;
-    let bus = RelayBus::builder(store)
-        .durable_subscriptions(true)
-        .module::<billing>()
-        .build()?;
+    let bus = RelayBus::builder(store).module::<billing>().build()?;
     bus.start().await?;
     bus.transaction(async |tx| -> Result<(), BoxError> {
         let sql = "CREATE TABLE IF NOT EXISTS orders (id TEXT); CREATE TABLE IF NOT EXISTS invoices (id TEXT);

@@ -101,7 +101,6 @@ impl Outbox {
         let builder = RelayBus::builder(store)
             .source("mail-outbox")
             .version(version)
-            .durable_subscriptions(true)
             .clock(clock)
             .setup_store(false)
             .transaction_timeout("30s")

@@ -97,7 +97,6 @@ impl Lab {
         };
         let builder = RelayBus::builder(store)
             .source(name)
-            .durable_subscriptions(true)
             .transaction_timeout(TIMEOUT);
         let bus: RelayBus = configure(builder).build()?;
         self.services.push(bus.clone());

@@ -192,7 +192,6 @@ fn build<S: EventStore>(
     let builder = metrics::with_observer(builder);
     let bus = builder
         .source("quickstart")
-        .durable_subscriptions(true)
         .version(env!("CARGO_PKG_VERSION"))
         .discover_handlers()
         .provide(tables.clone())

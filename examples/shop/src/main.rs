@@ -55,7 +55,6 @@ async fn main() -> Result<(), BoxError> {
     let builder = RelayBus::builder(store)
         .source("shop")
         .version(version)
-        .durable_subscriptions(true)
         .retry(retry)
         .observer(metrics.observer())
         .backlog_interval("30s")

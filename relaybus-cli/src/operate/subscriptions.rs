@@ -34,11 +34,9 @@ pub(super) async fn list(
     let text: Text = match handler {
         _ if !views.is_empty() => table(&views, tables),
         Some(id) => Text::of(format!(
-            "{id} has no subscriptions: start a worker that has this handler and `durable_subscriptions(true)`."
+            "{id} has no subscriptions: start a worker that has this handler."
         )),
-        None => Text::of(
-            "No subscriptions. A worker subscribes its handlers when it starts with `durable_subscriptions(true)`.",
-        ),
+        None => Text::of("No subscriptions. A worker subscribes its handlers when it starts."),
     };
     out.show(&views, text)
 }

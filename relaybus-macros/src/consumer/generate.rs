@@ -117,6 +117,11 @@ pub(crate) fn implementation(handler: &HandlerType<'_>) -> TokenStream {
     } = handler;
     let name = hidden(function);
     let id = id(handler);
+    let derived = handler.settings.id.is_none().then(|| {
+        quote!(
+            const HAS_DERIVED_ID: __relaybus::bool = true;
+        )
+    });
     let needs = needs(handler);
     let batches = constants(handler, &quote!(IS_BATCH));
     let transactional = settings.transactional;
@@ -133,6 +138,7 @@ pub(crate) fn implementation(handler: &HandlerType<'_>) -> TokenStream {
         impl __relaybus::Consumer for #name {
             type Event = #event;
             const ID: &'static __relaybus::str = #id;
+            #derived
             const NEEDS: &'static [__relaybus::Needs] = &[#needs];
             const BATCHES: &'static [__relaybus::bool] = &[#batches];
             const TRANSACTIONAL: __relaybus::bool = #transactional;

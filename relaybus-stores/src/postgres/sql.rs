@@ -322,7 +322,9 @@ statements! {
         confirm_subscriptions;
         remove_subscriptions;
         open_transactions;
+        oldest_transaction;
         scan_events;
+        scan_events_since;
         recent_events;
         discard_pending;
         put_timer;

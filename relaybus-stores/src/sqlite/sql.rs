@@ -144,6 +144,7 @@ statements! {
         confirm_subscriptions;
         remove_subscriptions;
         scan_events;
+        scan_events_backwards;
         recent_events;
     }
 }

@@ -58,7 +58,7 @@ impl Crowd {
             .await;
         }
         desk.run(&format!(
-            "DROP INDEX @events_created; SELECT setval('@numbers', {size});
+            "SELECT setval('@numbers', {size});
              INSERT INTO @handlers VALUES (1, 'h', decode(repeat('00', 256), 'hex'));
              INSERT INTO @events (id, created_at, sequence, key, handlers, type, source, payload)
                SELECT id, at, CASE part WHEN 2 THEN g END, CASE part WHEN 2 THEN 'hot' END, '{{1}}', 't', 's', '1' {all};

@@ -19,14 +19,13 @@ const REVISION_3: &str =
 async fn retained(order: &str) -> Desk {
     let desk: Desk = Desk::new().await;
     desk.run(&format!(
-        "ALTER TABLE @events SET UNLOGGED, SET (autovacuum_enabled = off); ALTER INDEX @events_created SET (autosummarize = off);
+        "ALTER TABLE @events SET UNLOGGED, SET (autovacuum_enabled = off);
          ALTER TABLE @deliveries SET UNLOGGED, SET (autovacuum_enabled = off);
          SELECT setval('@numbers', {EVENTS}); INSERT INTO @handlers VALUES (1, 'h', decode(repeat('00', 256), 'hex'));
          INSERT INTO @events (id, created_at, sequence, key, handlers, type, source, payload)
            SELECT decode('01890000000070008000' || lpad(to_hex(n), 12, '0'), 'hex'), timestamptz '2026-01-01Z' + n * interval '1 min',
              CASE n % 2 WHEN 1 THEN n END, CASE n % 2 WHEN 1 THEN 'k' END, '{{1}}', 't', 's', json_build_array(n, repeat('x', 1000))
            FROM generate_series(0, {EVENTS} - 1) n ORDER BY {order};
-         SELECT brin_summarize_new_values('@events_created');
          ANALYZE @events (id, created_at), @event_completions, @deliveries; SET application_name = '{}'", desk.schema.name
     )).await;
     desk

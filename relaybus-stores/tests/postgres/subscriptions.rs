@@ -77,11 +77,7 @@ async fn old_tables_are_rejected_until_an_upgrade_which_copies_the_privileges() 
     let error = api.publish_detached(Note {}).await.unwrap_err();
     assert!(error.to_string().contains("call `setup`"), "{error}");
     let handler = Handler::raw("h", [Note::TYPE], |_, _| async {});
-    let worker = restricted()
-        .durable_subscriptions(true)
-        .handler(handler)
-        .build()
-        .unwrap();
+    let worker = restricted().handler(handler).build().unwrap();
     let error = worker.start().await.unwrap_err();
     assert!(
         error.to_string().contains("run `relaybus setup`"),
@@ -102,12 +98,36 @@ async fn old_tables_are_rejected_until_an_upgrade_which_copies_the_privileges() 
         .await;
 }
 
+#[tokio::test]
+async fn a_role_that_only_publishes_starts_a_bus_that_registers_a_handler() {
+    let desk = Desk::new().await;
+    let (schema, role) = (&desk.schema.name, format!("api_{}", desk.schema.name));
+    desk.publish("e", None, "h").await;
+    desk.run(&format!(
+        "CREATE ROLE {role} LOGIN; GRANT USAGE ON SCHEMA {schema} TO {role};
+         GRANT SELECT ON ALL TABLES IN SCHEMA {schema} TO {role}; GRANT INSERT ON @events, @deliveries TO {role};
+         GRANT UPDATE ON @events TO {role}; GRANT USAGE ON ALL SEQUENCES IN SCHEMA {schema} TO {role}"
+    ))
+    .await;
+    let store = PostgresStore::with_options(options().username(&role)).schema(schema);
+    let api = RelayBus::builder(store.build().unwrap())
+        .dispatcher(relaybus::DispatcherOptions::default().enabled(false))
+        .handler(Handler::raw("h", [Note::TYPE], |_, _| async {}))
+        .build()
+        .unwrap();
+    api.start().await.unwrap();
+    api.publish_detached(Note {}).await.unwrap();
+    assert_eq!(api.statistics().await.unwrap().pending, 2);
+    api.stop().await.unwrap();
+    desk.run(&format!("DROP OWNED BY {role}; DROP ROLE {role}"))
+        .await;
+}
+
 /// The failure must not be reported with `stage="backlog"`, which would clear the backlog metrics.
 #[tokio::test]
 async fn a_failed_backfill_is_logged_with_stage_backfill() {
     let (desk, warnings) = (Desk::new().await, crate::log::Warnings::collect());
     let bus = RelayBus::builder(desk.store.clone())
-        .durable_subscriptions(true)
         .handler(Handler::raw("h", [Note::TYPE], |_, _| async {}))
         .build()
         .unwrap();

@@ -105,18 +105,25 @@ pub async fn events_are_scanned_and_sampled<F: StoreFactory>(f: &F) {
         rig.append(["a", "b", "c", "d"].map(event), at(0)).await;
         let recent = ["e", "f", "g"].map(|id| event(id).to(&["i"]));
         rig.append(recent, at(10)).await;
-        let (mut scanned, mut after): (Vec<String>, Option<String>) = (Vec::new(), None);
-        loop {
-            let page = store.scan_events(after.as_deref(), 3).await.unwrap();
-            assert!(page.items.len() <= 3);
-            scanned.extend(page.items.iter().map(|event| event.id.to_string()));
-            after = page.next;
-            if after.is_none() {
-                break;
+        for (since, expected) in [
+            (None, "abcdefg"),
+            (Some(at(0)), "abcdefg"),
+            (Some(at(10)), "efg"),
+            (Some(at(11)), ""),
+        ] {
+            let (mut scanned, mut after): (Vec<String>, Option<String>) = (Vec::new(), None);
+            loop {
+                let page = store.scan_events(since, after.as_deref(), 2).await.unwrap();
+                assert!(page.items.len() <= 2);
+                scanned.extend(page.items.iter().map(|event| event.id.to_string()));
+                after = page.next;
+                if after.is_none() {
+                    break;
+                }
             }
+            scanned.sort();
+            assert_eq!(scanned.concat(), expected);
         }
-        scanned.sort();
-        assert_eq!(scanned, ["a", "b", "c", "d", "e", "f", "g"]);
         assert_eq!(store.recent_events(at(10), 10).await.unwrap().len(), 3);
         let sample = store.recent_events(at(10), 2).await.unwrap();
         assert_eq!(sample.len(), 2);

@@ -12,7 +12,7 @@ use crate::view::frame::Page;
 use crate::view::parts::{Mood, button, card, state};
 use crate::view::tables::{cell, table};
 
-const NO_SUBSCRIPTIONS: &str = "No subscriptions. A worker subscribes its handlers when it starts with durable_subscriptions(true).";
+const NO_SUBSCRIPTIONS: &str = "No subscriptions. A worker subscribes its handlers when it starts.";
 
 pub(super) async fn page(request: &AuthorizedRequest, overview: &Overview) -> Result<Page> {
     let views: Vec<SubscriptionView> =

@@ -301,6 +301,7 @@ impl Progress {
             uncounted: 0,
             skipped: 0,
             pass_began_at: None,
+            adoption: None,
         }
     }
 

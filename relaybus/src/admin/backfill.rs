@@ -21,6 +21,7 @@ use std::time::Duration;
 
 use super::access::Actor;
 use super::action::Action;
+use super::adoption::{Adopters, Adoption, NEW_HANDLER, OPEN_TRANSACTION};
 use super::handle::Admin;
 use super::next_change::{NOTHING, NextChange};
 use super::plan::Plan;
@@ -30,7 +31,6 @@ use super::words::time;
 use crate::clock::Timestamp;
 use crate::engine::DEFAULT_POLL_INTERVAL;
 use crate::error::{Error, Result};
-use crate::event::EventId;
 use crate::handler_id::HandlerId;
 use crate::reports::{HOUR, INTERVAL};
 use crate::store::operate::{Change, EventSearch, Pause, PauseTarget, Record};
@@ -44,14 +44,15 @@ const MAX_PAUSE_WAIT: Duration = Duration::from_secs(30);
 const SOURCE_SAMPLE: usize = 200;
 
 /// A backfill in the audit log, with its handler.
-type Found = (Record, Progress, HandlerId);
+pub(super) type Found = (Record, Progress, HandlerId);
 
 impl Admin {
-    /// Records a backfill for a handler that is about to subscribe for the first time, and pauses the handler.
+    /// Records a backfill for a handler that is subscribing, and pauses the handler.
     pub(crate) async fn begin_backfill(
         &self,
         handler: &HandlerId,
         since: Option<Timestamp>,
+        adoption: Option<Adoption>,
         worker: &str,
     ) -> Result {
         // Workers that start together derive the same plan id, so they share one action.
@@ -75,12 +76,16 @@ impl Admin {
         );
         plan.count = None;
         let now = plan.at;
-        let mut progress = Progress::new(
-            plan,
-            worker,
-            "the handler is new and needs past events",
-            now,
-        );
+        let is_new = adoption
+            .as_ref()
+            .is_none_or(|one| one.unrouted_since.is_some());
+        let reason = if is_new {
+            NEW_HANDLER
+        } else {
+            OPEN_TRANSACTION
+        };
+        let mut progress = Progress::new(plan, worker, reason, now);
+        progress.adoption = adoption;
         let change = self
             .next_backfill_change(&mut progress, handler, since)
             .await?;
@@ -89,6 +94,13 @@ impl Admin {
 
     pub(crate) async fn is_backfilling(&self, handlers: &[HandlerId]) -> Result<bool> {
         Ok(!self.unfinished_backfills(handlers).await?.is_empty())
+    }
+
+    /// Those of the handlers whose backfill has yet to make their subscriptions ready and to scan.
+    pub(crate) async fn awaiting_scan(&self, handlers: &[HandlerId]) -> Result<Vec<HandlerId>> {
+        let unfinished = self.unfinished_backfills(handlers).await?.into_iter();
+        let waiting = unfinished.filter(|(_, progress, _)| progress.stage == Stage::Paused);
+        Ok(waiting.map(|(.., handler)| handler).collect())
     }
 
     /// Runs the unfinished backfills of these handlers, except those that another process is working on.
@@ -172,7 +184,7 @@ impl Admin {
     }
 
     /// The backfills in the audit log, newest first, including at least those that began at or after `since`.
-    async fn backfills(&self, since: Timestamp) -> Result<Vec<Found>> {
+    pub(super) async fn backfills(&self, since: Timestamp) -> Result<Vec<Found>> {
         let (mut found, mut before): (Vec<Found>, Option<u64>) = (Vec::new(), None);
         loop {
             let records = self.store()?.records(before, MAX_PAGE).await?;
@@ -287,7 +299,9 @@ impl Admin {
     async fn prepare_scan(&self, progress: &mut Progress, handler: &HandlerId) -> Result {
         let subscriptions = self.required_subscriptions(handler).await?;
         if subscriptions.iter().any(|one| !one.is_ready) {
-            announce(self.subscription_store()?, self.clock.as_ref()).await?;
+            let store = self.subscription_store()?;
+            announce(store, self.clock.as_ref()).await?;
+            store.confirm_subscriptions(&subscriptions).await?;
         }
         progress.types = subscriptions
             .into_iter()
@@ -295,6 +309,9 @@ impl Admin {
             .collect();
         if handler.is_route() {
             progress.sources = self.publishing_sources().await?;
+            progress
+                .sources
+                .extend(progress.adoption.iter().map(|one| one.source.clone()));
         }
         let workers = self.workers().await?;
         let intervals = workers
@@ -324,7 +341,15 @@ impl Admin {
         since: Option<Timestamp>,
     ) -> Result<NextChange> {
         let store = self.subscription_store()?;
-        let page = store.scan_events(progress.place.as_deref(), BATCH).await?;
+        let adoption = progress.adoption.as_ref();
+        let from = adoption.and_then(Adoption::since);
+        let page = store
+            .scan_events(from, progress.place.as_deref(), BATCH)
+            .await?;
+        let adopters = match adoption {
+            Some(_) => self.adopters(&page.items).await?,
+            None => Adopters::default(),
+        };
         progress.selected += page.items.len() as u64;
         progress.place = page.next;
         if progress.place.is_none() {
@@ -334,16 +359,23 @@ impl Admin {
             progress.types.contains(&event.event_type)
                 && since.is_none_or(|since| event.stored_at >= since)
                 && !event.handlers.contains(handler)
+                && adoption.is_none_or(|one| one.takes(event, &adopters))
         };
         let missing = page.items.into_iter().filter(is_missing);
         let (erased, intact): (Vec<EventSummary>, Vec<EventSummary>) =
             missing.partition(|event| event.is_erased);
         progress.skipped += erased.len() as u64;
-        let mut ids: Vec<EventId> = intact.into_iter().map(|event| event.id).collect();
-        if handler.is_route() && !ids.is_empty() {
+        let is_certain = |event: &EventSummary| {
+            !handler.is_route() || adoption.is_some_and(|one| one.is_published(event, &adopters))
+        };
+        let (certain, doubtful): (Vec<EventSummary>, Vec<EventSummary>) =
+            intact.into_iter().partition(is_certain);
+        let [mut ids, doubtful] = [certain, doubtful]
+            .map(|events| Vec::from_iter(events.into_iter().map(|event| event.id)));
+        if !doubtful.is_empty() {
             let events = self
                 .store()?
-                .events(EventSearch::Ids(&ids), ids.len())
+                .events(EventSearch::Ids(&doubtful), doubtful.len())
                 .await?;
             let envelopes = events.items.into_iter().map(|event| event.envelope);
             let published = envelopes.filter(|event| {
@@ -352,7 +384,7 @@ impl Admin {
                     .iter()
                     .any(|source| **source == *event.source)
             });
-            ids = published.map(|event| event.id).collect();
+            ids.extend(published.map(|event| event.id));
         }
         let change = SubscriptionChange::Deliver(handler.clone(), ids);
         Ok(NextChange::Subscription(change))
@@ -376,7 +408,7 @@ impl Admin {
         let subscriptions = self.subscriptions_of(handler, None).await?;
         if subscriptions.is_empty() {
             return Err(Error::configuration(format!(
-                "`{handler}` has no subscription, so its event types are not known: check the id with `relaybus subscriptions`, or start a worker that has this handler and `durable_subscriptions(true)`"
+                "`{handler}` has no subscription, so its event types are not known: check the id with `relaybus subscriptions`, or start a worker that has this handler"
             )));
         }
         Ok(subscriptions)

@@ -35,6 +35,7 @@
 mod access;
 mod act;
 mod action;
+pub(crate) mod adoption;
 mod backfill;
 mod behind;
 mod deliveries;

@@ -4,6 +4,7 @@ use serde::{Deserialize, Serialize};
 
 use super::access::Level;
 use super::action::{Action, to_type};
+use super::adoption::Adoption;
 use super::handle::Admin;
 use super::redaction::HIDDEN;
 use super::words::{counted, number, time};
@@ -149,6 +150,9 @@ pub(super) struct Progress {
     /// The number of changed rows when an unsubscribe action began its current pass over the pending deliveries.
     #[serde(default)]
     pub(super) pass_began_at: Option<u64>,
+    /// The events that a backfill takes, if a subscription began it by itself.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) adoption: Option<Adoption>,
 }
 
 /// How far an action with several stages has come.

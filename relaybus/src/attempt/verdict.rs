@@ -330,7 +330,7 @@ mod tests {
             meter: crate::reports::Meter::default(),
             health: Default::default(),
             id: HandlerId::from_static("h"),
-            has_default_prefix: false,
+            derived_in: None,
             types: TakenTypes::one(TakenType::new(TYPE, &[])),
             kind: Kind::Closure {
                 decode: |_| Ok(Box::new(())),

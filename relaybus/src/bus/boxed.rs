@@ -14,7 +14,6 @@ use crate::dispatch::{Until, run_manually};
 use crate::engine::Engine;
 use crate::envelope::Envelope;
 use crate::error::Result;
-use crate::escaped::Escaped;
 use crate::store::Purged;
 use crate::transport::{Inbox, ReceiveOutcome, Received};
 
@@ -31,18 +30,7 @@ pub(super) fn stop(
 
 pub(super) fn run(lifecycle: &Arc<Lifecycle>, until: Until) -> BoxFuture<'_, Result<usize>> {
     Box::pin(async move {
-        match lifecycle.prepare_manual_run().await {
-            // Tables that cannot hold subscriptions yet can still be drained.
-            Err(error) if error.code() == "RELAYBUS_CONFIGURATION" => {
-                tracing::warn!(error = %Escaped(&error), "could not subscribe the handlers, so they get only this bus's events");
-            }
-            prepared => prepared?,
-        }
-        if until == Until::NothingDue && lifecycle.running_dispatchers().is_ok() {
-            lifecycle.drain_warning.call_once(|| {
-                tracing::warn!("`drain` does not wait for the deliveries of this bus's running dispatcher, so it can return early: call `until_idle` instead");
-            });
-        }
+        lifecycle.prepare_manual_run().await?;
         let published = lifecycle.publish_due().await;
         let attempts: usize = run_manually(
             &lifecycle.engine,
@@ -51,6 +39,12 @@ pub(super) fn run(lifecycle: &Arc<Lifecycle>, until: Until) -> BoxFuture<'_, Res
             until,
         )
         .await?;
+        if until == Until::NothingDue
+            && lifecycle.running_dispatchers().is_ok()
+            && !lifecycle.would_await_itself()
+        {
+            lifecycle.until_idle().await?;
+        }
         // A failing schedule or timer must not hold up the deliveries, so its error is returned last.
         published.map(|()| attempts)
     })

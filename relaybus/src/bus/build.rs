@@ -94,7 +94,7 @@ impl<S: EventStore> RelayBusBuilder<S> {
             retry: self.retry,
             timeout: self.handler_timeout,
             transports,
-            durable_subscriptions: self.options.durable_subscriptions,
+            durable_subscriptions: self.options.durable_subscriptions != Some(false),
             scheduling: self.store.capabilities().scheduling,
         };
         let given = selected(std::mem::take(&mut self.given), &self.options);

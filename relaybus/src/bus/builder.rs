@@ -73,7 +73,7 @@ impl<S: EventStore> RelayBusBuilder<S> {
                 setup_store: true,
                 version: None,
                 reports: true,
-                durable_subscriptions: false,
+                durable_subscriptions: None,
                 keys_from_payloads: None,
                 backlog_interval: None,
                 subscriptions: Vec::new(),
@@ -132,16 +132,18 @@ impl<S: EventStore> RelayBusBuilder<S> {
         self
     }
 
-    /// Makes `start` record this bus's handlers and routes in the store. Every event that commits after `start` has
-    /// returned is then delivered to them, whichever process publishes it. Defaults to `false`, which means that an
-    /// event is delivered only to the handlers of the process that publishes it.
+    /// Sets whether the bus records its handlers and routes in the store. Every event that commits after `start` has
+    /// returned is then delivered to them, whichever process publishes it. Enabled by default. A subscription outlives the
+    /// handler's code, so run `relaybus unsubscribe` after you remove a handler.
     ///
-    /// Enable this in every process that runs handlers. Processes that only publish need no option. A subscription
-    /// outlives the handler's code, so give each handler an explicit id, and run `relaybus unsubscribe` after you
-    /// remove a handler.
+    /// Pass `false` in a script or on a laptop whose handlers must leave no subscription in a shared database. They then
+    /// get only the events of processes that register them.
+    ///
+    /// A bus whose dispatcher is disabled subscribes at its first `drain` or `run_once`. Pass `true` to make its `start`
+    /// subscribe too.
     #[doc(alias("subscribe", "rolling deploy"))]
     pub fn durable_subscriptions(mut self, enabled: bool) -> Self {
-        self.options.durable_subscriptions = enabled;
+        self.options.durable_subscriptions = Some(enabled);
         self
     }
 
@@ -240,8 +242,8 @@ impl<S: EventStore> RelayBusBuilder<S> {
     /// because they will not receive the events that this bus publishes. It does not warn about handlers that you
     /// exclude here.
     ///
-    /// An excluded handler gets none of the events that this bus publishes, unless the process that runs the handler
-    /// enables [`durable_subscriptions`](Self::durable_subscriptions).
+    /// An excluded handler gets none of the events that this bus publishes, until the process that runs the handler
+    /// has [subscribed](Self::durable_subscriptions) it.
     #[doc(alias = "exclude")]
     pub fn leave_out(mut self, handlers: impl IntoIterator<Item = impl Into<String>>) -> Self {
         self.options

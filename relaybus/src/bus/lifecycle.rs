@@ -1,7 +1,7 @@
 //! The lifecycle states of a bus, and its startup. Shutdown is in the `stop` module.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, Once, PoisonError};
+use std::sync::{Arc, Mutex, PoisonError};
 
 use tokio::sync::Notify;
 
@@ -40,7 +40,6 @@ pub(crate) struct Lifecycle {
     subscribed: AtomicUsize,
     manual: Option<subscribing::Manual>,
     pub(super) stopped: Notify,
-    pub(super) drain_warning: Once,
     #[cfg(feature = "cron")]
     pub(super) tickers: Vec<Arc<crate::recurring::Ticker>>,
 }
@@ -108,7 +107,6 @@ impl Lifecycle {
             state: Mutex::default(),
             subscribed: AtomicUsize::new(0),
             stopped: Notify::new(),
-            drain_warning: Once::new(),
             #[cfg(feature = "cron")]
             tickers: Vec::new(),
         }
@@ -273,7 +271,9 @@ impl Lifecycle {
     pub(super) async fn prepare_manual_run(&self) -> Result<()> {
         let is_idle: bool = matches!(*self.lock(), State::Idle);
         match &self.manual {
-            Some(manual) if is_idle => Box::pin(manual.subscribe(&self.engine)).await,
+            Some(manual) if is_idle || !subscribing::subscribes_at_start(&self.engine) => {
+                Box::pin(manual.subscribe(&self.engine)).await
+            }
             _ => Ok(()),
         }
     }
@@ -299,7 +299,7 @@ impl Lifecycle {
             drop(store.prepare_handlers(&handlers).await);
         }
         // Before the transports: a message that arrives earlier could be discarded by an older member of the group.
-        Box::pin(subscribing::subscribe(engine, None)).await?;
+        Box::pin(subscribing::subscribe(engine)).await?;
         let mut tasks: Vec<AbortOnDrop> = Vec::new();
         #[cfg(feature = "cron")]
         tasks.extend(self.start_schedules().await?);
@@ -388,7 +388,6 @@ impl Lifecycle {
         }
         engine.warn_about_forgotten_handlers();
         let capabilities = engine.store.capabilities();
-        warnings::warn_about_default_prefixes(engine);
         warnings::warn_about_copied_type_names(engine);
         warnings::warn_about_copied_former_names(engine);
         warnings::warn_about_parking_without_keys(engine);

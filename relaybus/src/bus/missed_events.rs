@@ -11,10 +11,10 @@ use crate::error::Result;
 use crate::escaped::Escaped;
 use crate::event::EventType;
 use crate::handler_id::HandlerId;
-use crate::reports::{self, ALWAYS, HOUR, MINUTE, MissedEvents, WorkerReport};
-use crate::store::operate::{AdminStore, ReportKind};
+use crate::reports::{self, HOUR, MINUTE, MissedEvents};
+use crate::store::EventStore;
+use crate::store::operate::AdminStore;
 use crate::store::subscriptions::EventSummary;
-use crate::store::{DEFAULT_PAGE, EventStore};
 
 /// The number of events in one sample.
 const SAMPLE: usize = 200;
@@ -24,6 +24,8 @@ pub(super) struct MissedEventsCheck {
     started_at: Timestamp,
     /// When the next sample begins, or `None` before the first.
     next_since: Option<Timestamp>,
+    /// Whether a backfill that began with the bus may still be adding the missing deliveries.
+    awaits_backfill: bool,
     /// When an earlier worker first ran each handler for each type.
     first_run: BTreeMap<(HandlerId, EventType), Timestamp>,
     pub(super) missed: BTreeMap<HandlerId, MissedEvents>,
@@ -34,6 +36,7 @@ impl MissedEventsCheck {
         Self {
             started_at,
             next_since: None,
+            awaits_backfill: true,
             first_run: BTreeMap::new(),
             missed: BTreeMap::new(),
         }
@@ -43,16 +46,26 @@ impl MissedEventsCheck {
         let Some(store) = engine.store.subscription_store() else {
             return Ok(());
         };
+        self.awaits_backfill =
+            self.awaits_backfill && super::subscribing::is_backfilling(engine).await?;
+        if self.awaits_backfill {
+            return Ok(());
+        }
         let now = engine.now();
+        let mut events = Vec::new();
         // The first sample is taken at once, before new events hide those that came just before the subscriptions.
         let (since, next_since) = match self.next_since {
             Some(since) => (since, now),
             None => {
-                self.read_earlier_workers(admin).await?;
+                self.read_earlier_workers(engine, admin).await?;
+                if engine.handlers.by_id.keys().any(|id| self.is_new(id)) {
+                    // The oldest events show whether a new handler has come too late to adopt all of its own.
+                    events = store.scan_events(None, None, SAMPLE).await?.items;
+                }
                 (now.before(MINUTE), now.before(HOUR))
             }
         };
-        let mut events = store.recent_events(since, SAMPLE).await?;
+        events.extend(store.recent_events(since, SAMPLE).await?);
         // The newest becomes the example.
         events.sort_by_key(|event| event.stored_at);
         for event in events {
@@ -69,20 +82,22 @@ impl MissedEventsCheck {
         Ok(())
     }
 
-    async fn read_earlier_workers(&mut self, admin: &dyn AdminStore) -> Result {
-        for kind in [ReportKind::Worker, ReportKind::EndedWorker] {
-            let workers = reports::read::<WorkerReport>(admin, kind, ALWAYS, DEFAULT_PAGE).await?;
-            for (_, worker) in workers {
-                for (handler, report) in worker.handlers {
-                    for event_type in report.policy.events {
-                        let first = self.first_run.entry((handler.clone(), event_type));
-                        let first = first.or_insert(worker.started_at);
-                        *first = worker.started_at.min(*first);
-                    }
+    async fn read_earlier_workers(&mut self, engine: &Engine, admin: &dyn AdminStore) -> Result {
+        let workers = reports::recent_workers(admin).await?.into_iter();
+        for worker in workers.filter(|worker| worker.id != engine.worker_id()) {
+            for (handler, report) in worker.handlers {
+                for event_type in report.policy.events {
+                    let first = self.first_run.entry((handler.clone(), event_type));
+                    let first = first.or_insert(worker.started_at);
+                    *first = worker.started_at.min(*first);
                 }
             }
         }
         Ok(())
+    }
+
+    fn is_new(&self, handler: &HandlerId) -> bool {
+        self.first_run.keys().all(|(id, _)| id != handler)
     }
 
     /// If the handler should have had this event, returns the time from which it may have missed others.
@@ -110,7 +125,7 @@ impl MissedEventsCheck {
         if event.stored_at < of_any_version {
             // An older event that has a delivery may have gone to the handler's earlier id. A declared backfill has chosen its events.
             let is_lost = event.handlers.is_empty() && !event.is_erased && spec.backfill.is_none();
-            return is_lost.then(|| self.started_at.before(HOUR));
+            return is_lost.then(|| self.started_at.before(HOUR).min(event.stored_at));
         }
         // A received event rightly has no delivery for a route.
         let may_be_received =
@@ -135,10 +150,10 @@ impl MissedEventsCheck {
             return;
         }
         let first = match engine.options.durable_subscriptions {
-            true => "they were stored before it subscribed:",
-            false => {
-                "a process without it publishes them: enable `durable_subscriptions` on this bus, then"
+            Some(false) => {
+                "a process without it publishes them: remove `durable_subscriptions(false)` from this bus, then"
             }
+            _ => "they were stored before it subscribed:",
         };
         tracing::warn!(
             handler = %Escaped(&handler),

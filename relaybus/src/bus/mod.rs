@@ -9,6 +9,7 @@ mod boxed;
 mod build;
 mod builder;
 mod closure;
+mod derived_ids;
 pub(crate) mod error_probe;
 mod health;
 mod lifecycle;
@@ -273,9 +274,8 @@ impl<S: EventStore> RelayBus<S> {
     /// Fetches one batch of due deliveries from the store, runs their handlers to completion, and returns the number of
     /// attempts that finished. Use it in tests and in processes that have background dispatching disabled.
     ///
-    /// On a bus with durable subscriptions that has not been started, the first call subscribes the handlers, and like
-    /// `start` waits for other buses' open publishing transactions. A new subscriber also gets the events that were stored from one
-    /// second before this bus was built. The same applies to [`RelayBus::drain`].
+    /// Unless `start` has subscribed the handlers, the first call does. A new subscriber also gets the events that were stored
+    /// from one second before this bus was built. The same applies to [`RelayBus::drain`].
     ///
     /// # Errors
     /// Returns the store's error, or `RELAYBUS_LIFECYCLE` if the bus is stopping or has stopped.
@@ -289,8 +289,8 @@ impl<S: EventStore> RelayBus<S> {
 
     /// Runs batches of deliveries until none are due, and returns the number of attempts that finished.
     ///
-    /// It does not wait for the deliveries of this bus's own dispatcher, and logs a warning once if that is running. On a
-    /// started bus, use [`RelayBus::until_idle`].
+    /// On a started bus, it then waits like [`RelayBus::until_idle`], unless a handler or transaction of that bus calls it.
+    /// The result does not count the dispatcher's attempts.
     ///
     /// # Errors
     /// Returns the store's error, `RELAYBUS_DRAIN_INCOMPLETE` if deliveries are still due after 10,000 batches, or

@@ -151,7 +151,8 @@ impl Engine {
         }
         // A subscription that the cache lacks must not make this bus discard an event.
         let types = unhandled(&*self.reload_subscriptions().await?);
-        let others = if types.is_empty() || self.options.durable_subscriptions {
+        // The workers of release 0.11.0 do not subscribe by default.
+        let others = if types.is_empty() || self.options.durable_subscriptions == Some(true) {
             Vec::new()
         } else {
             self.handlers_of_service().await?
@@ -201,7 +202,7 @@ impl Engine {
     }
 
     /// Whether the service handles another version of the type, so that it probably needs this one after an upgrade.
-    fn handles_a_version_of(&self, event_type: &EventType) -> bool {
+    pub(super) fn handles_a_version_of(&self, event_type: &EventType) -> bool {
         let known = self.subscribers.known();
         let local = known
             .subscriptions
@@ -211,7 +212,7 @@ impl Engine {
             .handlers
             .local_types()
             .chain(local.map(|one| &one.event_type));
-        types.any(|handled| handled.is_version_of(event_type))
+        types.any(|handled| handled != event_type && handled.is_version_of(event_type))
     }
 
     /// Logs each type without a handler once.
@@ -221,7 +222,7 @@ impl Engine {
             return;
         }
         if is_kept {
-            tracing::warn!(event_type = %Escaped(&event_type), "a received event type has no handler, but another version of it has, so its events are stored without a delivery: deploy a handler for it with `durable_subscriptions`, then run `relaybus backfill` for that handler, unless the sender publishes each event in both versions");
+            tracing::warn!(event_type = %Escaped(&event_type), "a received event type has no handler, but another version of it has, so its events are stored without a delivery: deploy a handler for it, then run `relaybus backfill` for that handler, unless the sender publishes each event in both versions");
         } else {
             tracing::warn!(event_type = %Escaped(&event_type), "a received event type has no handler: events of this type are acknowledged and not stored");
         }

@@ -1,6 +1,17 @@
 //! Registers the durable subscriptions of a bus, keeps them alive, and runs the backfills of its handlers.
 //!
-//! [`crate::store::subscriptions`] describes the registration protocol.
+//! [`crate::store::subscriptions`] describes the registration protocol, and [`crate::admin::adoption`] the events that a
+//! new handler gets from before it.
+//!
+//! **Invariant:** a subscription becomes ready only when its handler is owed no stored event, or is paused for a backfill.
+//! A worker runs its handlers only after `register`, so no later event of a key overtakes one that is owed.
+//!
+//! | Interleaving | Rule |
+//! | --- | --- |
+//! | An unrouted event commits while the worker looks for such events | It looks only after the open transactions have ended. |
+//! | The worker dies before the pause, or a second worker starts | The subscription is not ready, so that worker looks too. |
+//! | A transaction stays open | The handler is paused without a look, and its backfill covers the time since that transaction began. |
+//! | The same, but an operator has paused the handler | It may be taking over another id's work, which that backfill would repeat. `start` waits, and fails. |
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -8,23 +19,26 @@ use std::time::Duration;
 
 use tokio::sync::Mutex;
 
-use super::supervise;
+use super::{derived_ids, supervise};
 use crate::admin::Admin;
+use crate::admin::adoption::{Adoption, Subscriber};
 use crate::clock::Timestamp;
-use crate::engine::{Engine, Kind};
+use crate::engine::{Engine, HandlerSpec};
 use crate::error::{Error, Result};
 use crate::escaped::Escaped;
-use crate::event::TakenType;
+use crate::event::{EventType, TakenType};
 use crate::handler_id::HandlerId;
 use crate::observe::Stage;
 use crate::registry::Backfill;
-use crate::reports::INTERVAL;
+use crate::reports::{self, HOUR, INTERVAL};
 use crate::store::subscriptions::{Subscription, SubscriptionStore};
-use crate::store::{EventStore, announce};
+use crate::store::{EventStore, announce, announce_within};
 use crate::task::AbortOnDrop;
 
 /// Allows for the error in the bus's estimate of the store's time.
 const CLOCK_MARGIN: Duration = Duration::from_secs(1);
+/// How long a registration waits for open transactions before it leaves them to a backfill.
+const TRANSACTION_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Does the work of [`subscribe`] and [`start`] for a bus that only calls `run_once` or `drain`.
 pub(super) struct Manual {
@@ -44,10 +58,7 @@ impl Manual {
 
     /// `build` cannot reach the store, so new handlers get the events since then through a backfill.
     pub(super) async fn subscribe(&self, engine: &Engine) -> Result {
-        let Some(store) = engine.store.subscription_store() else {
-            return Ok(());
-        };
-        let can_backfill: bool = engine.store.operate().is_some();
+        let store = subscription_store(engine)?;
         let mut registered_at = self.registered_at.lock().await;
         match *registered_at {
             Some(at) if engine.clock.monotonic().saturating_sub(at) < INTERVAL => return Ok(()),
@@ -62,10 +73,12 @@ impl Manual {
                 let now: Timestamp = engine.asked_now().await?;
                 let age: Duration = engine.clock.now().since(self.built_at);
                 let since: Timestamp = now.before(age).before(CLOCK_MARGIN);
-                subscribe(engine, can_backfill.then_some(since)).await?;
+                derived_ids::check(engine, &engine.reload_subscriptions().await?.subscriptions)
+                    .await?;
+                register(engine, Some(since)).await?;
             }
         }
-        if can_backfill {
+        if engine.store.operate().is_some() {
             let handlers: Vec<HandlerId> = engine.handlers.by_id.keys().cloned().collect();
             admin(engine)
                 .continue_backfills(&handlers, engine.worker_id())
@@ -76,20 +89,21 @@ impl Manual {
     }
 }
 
-/// Subscribes the handlers of a bus, if it has durable subscriptions. New handlers that declare no backfill get the
-/// events from `since`, or no past events.
-pub(super) async fn subscribe(engine: &Engine, since: Option<Timestamp>) -> Result {
-    if !is_subscribing(engine) {
-        return Ok(());
+/// Subscribes the handlers of a starting bus, whose cache of the subscriptions is fresh.
+pub(super) async fn subscribe(engine: &Engine) -> Result {
+    if engine.options.dispatcher.enabled || subscribes_at_start(engine) {
+        derived_ids::check(engine, &engine.subscribers.known().subscriptions).await?;
     }
-    warn_about_default_ids(engine);
-    register(engine, since).await
+    if subscribes_at_start(engine) {
+        register(engine, None).await?;
+    }
+    Ok(())
 }
 
 /// Starts the tasks of a bus with durable subscriptions.
 pub(super) fn start(engine: &Arc<Engine>) -> Vec<AbortOnDrop> {
     let mut tasks: Vec<AbortOnDrop> = Vec::new();
-    if is_subscribing(engine) {
+    if subscribes_at_start(engine) {
         let name = "backfill task";
         tasks.push(supervise::spawn(
             engine,
@@ -108,47 +122,135 @@ pub(super) fn start(engine: &Arc<Engine>) -> Vec<AbortOnDrop> {
 /// Whether the backfill task has work left.
 pub(super) async fn is_backfilling(engine: &Engine) -> Result<bool> {
     let handlers = Vec::from_iter(engine.handlers.by_id.keys().cloned());
-    let has_task = is_subscribing(engine) && engine.store.operate().is_some();
+    let has_task = subscribes_at_start(engine) && engine.store.operate().is_some();
     Ok(has_task && admin(engine).is_backfilling(&handlers).await?)
 }
 
 fn is_subscribing(engine: &Engine) -> bool {
-    engine.options.durable_subscriptions && !engine.handlers.by_id.is_empty()
+    engine.options.durable_subscriptions != Some(false) && !engine.handlers.by_id.is_empty()
 }
 
-fn warn_about_default_ids(engine: &Engine) {
-    for spec in engine.handlers.by_id.values() {
-        if matches!(spec.kind, Kind::Entry { .. }) && spec.id.as_str().contains("::") {
-            tracing::warn!(
-                handler = %Escaped(&spec.id),
-                "a subscribed handler uses its Rust path as its id, so renaming or moving it would leave the old subscription behind: set `id = \"..\"` in `#[consumer]`"
-            );
-        }
-    }
+/// A bus without a dispatcher may only publish, with a role that cannot subscribe.
+pub(super) fn subscribes_at_start(engine: &Engine) -> bool {
+    let options = &engine.options;
+    is_subscribing(engine)
+        && options
+            .durable_subscriptions
+            .unwrap_or(options.dispatcher.enabled)
 }
 
-/// Registers the subscriptions that are missing or not ready, and records that this bus has been seen.
-async fn register(engine: &Engine, since: Option<Timestamp>) -> Result {
+/// Registers the subscriptions that are missing or not ready, and records that this bus has been seen. New handlers
+/// also get the events that were stored since `built_at`.
+async fn register(engine: &Engine, built_at: Option<Timestamp>) -> Result {
     let store = subscription_store(engine)?;
-    let known = engine.reload_subscriptions().await?;
+    let stored = &engine.reload_subscriptions().await?.subscriptions;
+    let find = |wanted: &Subscription| stored.iter().find(|stored| stored.is_same(wanted));
     let wanted = subscriptions_of(engine);
-    let is_ready = |wanted: &Subscription| {
-        let mut stored = known.subscriptions.iter();
-        stored.any(|stored| stored.is_same(wanted) && stored.is_ready)
-    };
-    if !wanted.iter().all(is_ready) {
-        begin_backfills(engine, &known.subscriptions, since).await?;
+    let unready = wanted
+        .iter()
+        .filter(|one| find(one).is_none_or(|stored| !stored.is_ready));
+    let mut unready = Vec::from_iter(unready.map(|one| one.handler.clone()));
+    unready.dedup();
+    if !unready.is_empty() {
+        begin_backfills(engine, stored).await?;
+        let adds = wanted.iter().any(|one| find(one).is_none());
         store.add_subscriptions(&wanted).await?;
-        announce(store, engine.clock.as_ref()).await?;
+        if take_effect(engine, &unready, adds, built_at).await? {
+            unready.clear();
+        }
         engine.reload_subscriptions().await?;
     }
-    store.confirm_subscriptions(&subscriptions_of(engine)).await
+    let mut ready = subscriptions_of(engine);
+    ready.retain(|one| !unready.contains(&one.handler));
+    store.confirm_subscriptions(&ready).await
+}
+
+/// Makes publishers honour the subscriptions of the `unready` handlers, and begins the backfills that those are owed.
+/// Returns `false` if the subscriptions become ready only through their backfills.
+async fn take_effect(
+    engine: &Engine,
+    unready: &[HandlerId],
+    adds: bool,
+    built_at: Option<Timestamp>,
+) -> Result<bool> {
+    let (store, clock, admin) = (
+        subscription_store(engine)?,
+        engine.clock.as_ref(),
+        admin(engine),
+    );
+    let Some(operate) = engine.store.operate() else {
+        return announce(store, clock).await.map(|()| true);
+    };
+    let covered = admin.awaiting_scan(unready).await?;
+    let open = Vec::from_iter(unready.iter().filter(|id| !covered.contains(id)));
+    if open.is_empty() && !adds {
+        return Ok(false);
+    }
+    let mut open_since = None;
+    if let Some(blocker) = announce_within(store, clock, TRANSACTION_TIMEOUT).await? {
+        // Another worker may have paused a handler for its backfill meanwhile, so the pauses are read first.
+        let (pauses, covered) = (operate.pauses().await?, admin.awaiting_scan(unready).await?);
+        let is_paused = |id: &HandlerId| pauses.iter().any(|pause| pause.target.covers(id, None));
+        if open.iter().any(|id| is_paused(id) && !covered.contains(id)) {
+            announce(store, clock).await?;
+        } else {
+            tracing::warn!(
+                "newly subscribed handlers are paused until {blocker} ends",
+                blocker = Escaped(&blocker)
+            );
+            let now = engine.now();
+            let age = store.oldest_transaction().await?.unwrap_or(HOUR);
+            open_since = Some(now.before(age).before(CLOCK_MARGIN));
+        }
+    }
+    let (workers, known) = (
+        reports::recent_workers(operate).await?,
+        engine.subscribers.known(),
+    );
+    let mut subscribers = Vec::from_iter(open.into_iter().map(|id| {
+        let has_run = known
+            .subscriptions
+            .iter()
+            .any(|one| one.handler == *id && one.is_ready)
+            || workers
+                .iter()
+                .any(|worker| worker.handlers.contains_key(id));
+        let spec = &engine.handlers.by_id[id];
+        let is_new = !has_run && spec.backfill.is_none();
+        let adoption = Adoption {
+            unrouted_since: is_new.then(|| engine.now().before(HOUR)),
+            // These events may have been received, which a route must not send back.
+            all_since: built_at.filter(|_| is_new && !id.is_route()),
+            source: engine.options.source.to_string(),
+            may_be_received: names_of(spec).any(|name| engine.handles_a_version_of(name)),
+            ..Adoption::default()
+        };
+        Subscriber {
+            handler: id.clone(),
+            types: names_of(spec).cloned().collect(),
+            adoption,
+        }
+    }));
+    match open_since {
+        Some(since) => admin.await_transactions(&mut subscribers, since).await?,
+        None => subscribers = admin.owed(subscribers).await?,
+    }
+    for Subscriber {
+        handler, adoption, ..
+    } in subscribers
+    {
+        let since = adoption.since();
+        admin
+            .begin_backfill(&handler, since, Some(adoption), engine.worker_id())
+            .await?;
+    }
+    Ok(open_since.is_none())
 }
 
 fn subscription_store(engine: &Engine) -> Result<&dyn SubscriptionStore> {
     engine.store.subscription_store().ok_or_else(|| {
         Error::configuration(format!(
-            "the {} store does not support durable subscriptions: implement `EventStore::subscription_store` for it, or remove `durable_subscriptions`",
+            "the {} store does not support durable subscriptions: implement `EventStore::subscription_store` for it, or set `durable_subscriptions(false)`",
             engine.store.name()
         ))
     })
@@ -159,30 +261,27 @@ fn subscriptions_of(engine: &Engine) -> Vec<Subscription> {
     let now = engine.now();
     let specs = engine.handlers.by_id.values();
     let of_specs = specs.flat_map(|spec| {
-        let names = spec.types.iter().flat_map(TakenType::names);
-        names.map(|name| Subscription::new(spec.id.clone(), name.clone(), now))
+        names_of(spec).map(|name| Subscription::new(spec.id.clone(), name.clone(), now))
     });
     of_specs.collect()
 }
 
-/// Pauses each new handler that has a backfill. The pause commits before the handler's first subscription, so no live
+fn names_of(spec: &HandlerSpec) -> impl Iterator<Item = &EventType> {
+    spec.types.iter().flat_map(TakenType::names)
+}
+
+/// Pauses each new handler that declares a backfill. The pause commits before the handler's first subscription, so no live
 /// event overtakes a past one. If the process dies in between, the next `start` finds the unfinished backfill.
-async fn begin_backfills(
-    engine: &Engine,
-    stored: &[Subscription],
-    since: Option<Timestamp>,
-) -> Result {
+async fn begin_backfills(engine: &Engine, stored: &[Subscription]) -> Result {
     for spec in engine.handlers.by_id.values() {
         let since = match spec.backfill {
             Some(Backfill::Last(period)) => Some(engine.now().before(period)),
             Some(Backfill::All) => None,
-            // A backfill would send received events back to a route's broker.
-            None if since.is_some() && !spec.id.is_route() => since,
             None => continue,
         };
         if stored.iter().all(|stored| stored.handler != spec.id) {
             let admin = admin(engine);
-            let begun = admin.begin_backfill(&spec.id, since, engine.worker_id());
+            let begun = admin.begin_backfill(&spec.id, since, None, engine.worker_id());
             begun.await?;
         }
     }

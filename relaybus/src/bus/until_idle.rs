@@ -38,9 +38,17 @@ const EXPIRY_MARGIN: Duration = Duration::from_millis(100);
 const MAX_BLOCKED: usize = 1_000;
 
 impl Lifecycle {
+    pub(super) fn would_await_itself(&self) -> bool {
+        is_in_handler_of(&self.engine)
+            || self
+                .engine
+                .store
+                .database()
+                .is_some_and(Database::is_around)
+    }
+
     pub(super) async fn until_idle(&self) -> Result {
-        let engine = &self.engine;
-        if is_in_handler_of(engine) || engine.store.database().is_some_and(Database::is_around) {
+        if self.would_await_itself() {
             return Err(Error::lifecycle(
                 "`until_idle` was called inside a handler or transaction of the same bus, and would wait for itself: call it from the task that started the bus",
             ));

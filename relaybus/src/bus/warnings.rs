@@ -50,26 +50,6 @@ pub(super) fn warn_about_none_found(engine: &Engine) {
     }
 }
 
-/// A default prefix is only the last name of a type or a catalog, so unrelated workers can have the same one.
-pub(super) fn warn_about_default_prefixes(engine: &Engine) {
-    let specs = engine
-        .handlers
-        .by_id
-        .values()
-        .filter(|spec| spec.has_default_prefix);
-    let prefixes: BTreeSet<&str> = specs
-        .filter_map(|spec| Some(spec.id.as_str().rsplit_once('.')?.0))
-        .collect();
-    for prefix in prefixes {
-        tracing::warn!(
-            prefix,
-            "a catalog's handlers have no `prefix`, so renaming their type changes their ids, and another worker's type of the same name would take their events: \
-             set `prefix = \"{prefix}\"` to keep the ids, and give any other such type another prefix",
-            prefix = Escaped(&prefix)
-        );
-    }
-}
-
 /// This is not an error, because two Rust types can be views of one event.
 pub(super) fn warn_about_copied_type_names(engine: &Engine) {
     let mut claims: BTreeMap<&EventType, BTreeSet<&str>> = BTreeMap::new();

@@ -57,7 +57,7 @@ pub struct CatalogEntry {
     pub decode: DecodeFn,
     /// Calls the method.
     pub call: CallFn,
-    consumer: TypeRef,
+    pub(crate) consumer: TypeRef,
 }
 
 /// The constants of an entry, which depend on its types.
@@ -221,7 +221,7 @@ pub const fn entries<const N: usize>(
             call,
             location,
             consumer,
-            has_default_prefix: false,
+            has_derived_id: false,
         };
         i += 1;
     }
@@ -233,7 +233,7 @@ pub const fn entries<const N: usize>(
 pub const fn with_default_prefix<const N: usize>(mut entries: [Entry; N]) -> [Entry; N] {
     let mut i = 0;
     while i < N {
-        entries[i].has_default_prefix = true;
+        entries[i].has_derived_id = true;
         i += 1;
     }
     entries

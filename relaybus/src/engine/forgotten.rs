@@ -76,7 +76,7 @@ impl Engine {
                 handler = entry.id,
                 at = entry.location,
                 event_type = event.name,
-                "a handler is not registered and will miss its events: add it to `.handlers(handlers![..])`, or exclude it with `.leave_out([\"{}\"])` and enable `durable_subscriptions` in the process that runs it, which otherwise gets none of this process's events",
+                "a handler is not registered and will miss its events: add it to `.handlers(handlers![..])`, or exclude it with `.leave_out([\"{}\"])` if another process runs it",
                 Escaped(&entry.id)
             );
         }

@@ -230,7 +230,7 @@ impl Engine {
         let mut warned = lock(&self.warned_unrouted);
         if warned.insert(event_type.clone()) {
             let forgotten = self.forgotten_handler_of(event_type);
-            tracing::warn!(event_type = %Escaped(&event_type), forgotten, "event has no handler and no route: it is stored but will not be delivered; if another process handles it, enable `durable_subscriptions` there, then run `relaybus backfill` for its handler");
+            tracing::warn!(event_type = %Escaped(&event_type), forgotten, "event has no handler and no route: it is stored for a new handler that starts within an hour, and any other needs `relaybus backfill`");
         }
     }
 }

@@ -423,7 +423,8 @@ pub(crate) struct BusOptions {
     pub(crate) setup_store: bool,
     pub(crate) version: Option<String>,
     pub(crate) reports: bool,
-    pub(crate) durable_subscriptions: bool,
+    /// `None` is the default, which subscribes the handlers when the bus begins to run them.
+    pub(crate) durable_subscriptions: Option<bool>,
     /// `None` works like `false`, with a warning.
     pub(crate) keys_from_payloads: Option<bool>,
     pub(crate) backlog_interval: Option<Duration>,

@@ -121,13 +121,15 @@ impl SubscriptionStore for MemoryStore {
 
     fn scan_events<'a>(
         &'a self,
+        since: Option<Timestamp>,
         after: Option<&'a str>,
         limit: usize,
     ) -> Answer<'a, Page<EventSummary>> {
         self.answer(move |state| {
             let parse = |text: &str| text.parse().map_err(|_| invalid_cursor(text));
             let after: i64 = after.map_or(Ok(0), parse)?;
-            let mut rest = state.events.range(after.saturating_add(1)..);
+            let rest = state.events.range(after.saturating_add(1)..);
+            let mut rest = rest.filter(|(_, row)| Some(row.stored_at) >= since);
             let page: Vec<(&i64, &EventRow)> = rest.by_ref().take(limit.max(1)).collect();
             let last = rest.next().and(page.last());
             Ok(Page {

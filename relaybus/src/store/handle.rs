@@ -107,6 +107,15 @@ impl TypeRef {
         (self.name)()
     }
 
+    /// The crate that defines the type, or a tuple's first type.
+    pub(crate) fn crate_name(&self) -> &'static str {
+        self.name()
+            .trim_start_matches('(')
+            .split("::")
+            .next()
+            .unwrap_or_default()
+    }
+
     /// The name without module paths, which are often private.
     pub(crate) fn short_name(&self) -> String {
         let paths = self.name().split_inclusive(['<', ',', ' ', '&', '(', '[']);

@@ -123,7 +123,7 @@ pub use admin::{
     Requeued, Statistics,
 };
 pub use alarm::{ALARM_TIME, LeaseAlarm};
-pub(crate) use announce::announce;
+pub(crate) use announce::{announce, announce_within};
 pub use any::{AnyFamily, AnySession, AnyStore, AnyTransaction};
 pub use append::{AppendBatch, AppendOutcome, Appended, NewEvent};
 pub use claim::{ClaimRequest, Claimed, HandlerLoad, HandlerSlots, Run, Turn, TurnRequest};

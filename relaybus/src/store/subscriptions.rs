@@ -13,6 +13,9 @@
 //! 3. The worker waits until the [`open_transactions`](SubscriptionStore::open_transactions) have ended.
 //! 4. [`confirm_subscriptions`](SubscriptionStore::confirm_subscriptions) marks the subscriptions as ready.
 //!
+//! If step 3 takes long, the worker pauses the handler for a backfill and starts. That backfill repeats steps 2 to 4, and
+//! then adds the deliveries that the open transactions left out.
+//!
 //! # Interleavings
 //!
 //! | Threat | Rule |
@@ -23,6 +26,8 @@
 //! | A publisher waits for a key during a registration | The store checks the version after it has locked the key |
 //! | A worker dies before step 4 | The subscriptions are not ready, so the next registration repeats steps 2 to 4 |
 //! | A restore takes the store back to an earlier version | Versions advance by a random amount, so a later registration is unlikely to reuse a cached one |
+
+use std::time::Duration;
 
 use serde::Serialize;
 
@@ -64,6 +69,12 @@ pub trait SubscriptionStore: Send + Sync {
         Box::pin(std::future::ready(Ok(Vec::new())))
     }
 
+    /// Returns how long ago the oldest of the [open transactions](Self::open_transactions) began, or `None` if that is
+    /// unknown, which is the default.
+    fn oldest_transaction(&self) -> Answer<'_, Option<Duration>> {
+        Box::pin(std::future::ready(Ok(None)))
+    }
+
     /// Does at startup what the first publish for these handlers would otherwise need a second connection for.
     #[doc(hidden)]
     fn prepare_handlers<'a>(&'a self, _handlers: &'a [HandlerId]) -> Answer<'a, ()> {
@@ -72,8 +83,11 @@ pub trait SubscriptionStore: Send + Sync {
 
     /// Returns a page of up to `limit` stored events. Following the cursors visits every event that is stored during
     /// the whole scan. `after` is the [`Page::next`] cursor of the previous page.
+    ///
+    /// With `since`, the scan visits the events that were stored from that time on, and reads at most one page of others.
     fn scan_events<'a>(
         &'a self,
+        since: Option<Timestamp>,
         after: Option<&'a str>,
         limit: usize,
     ) -> Answer<'a, Page<EventSummary>>;

@@ -1,9 +1,8 @@
 //! Mistakes in the names of handlers and events, and payloads that cannot be read back.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 
-use relaybus::catalog::{CatalogOptions, HandlerResult};
+use relaybus::catalog::HandlerResult;
 use relaybus::{Envelope, Event, Handler, HandlerContext, catalog, consumer, consumers, handlers};
 use serde::{Deserialize, Serialize};
 
@@ -43,7 +42,7 @@ macro_rules! declare {
         })*
     };
 }
-declare! { by_mail by_text; Handlers; Billing, "Billing"; Shipping, "Billing"; }
+declare! { by_mail by_text; Billing, "Billing"; Shipping, "Billing"; }
 
 #[test]
 fn duplicate_handler_ids_are_rejected_even_if_one_macro_call_declares_both() {
@@ -56,19 +55,6 @@ fn duplicate_handler_ids_are_rejected_even_if_one_macro_call_declares_both() {
     let once = || handlers![by_mail, Billing];
     let bus = memory().provide(Billing).handlers(once()).handlers(once());
     assert_eq!(bus.build().unwrap().handlers().len(), 2);
-}
-
-#[tokio::test(start_paused = true)]
-async fn the_missing_prefix_warning_suggests_a_prefix_that_keeps_the_handler_ids() {
-    let log = Logged::capture();
-    let bus = memory().provide(Handlers).provide(Billing);
-    let bus = bus.handlers(handlers![Handlers, Billing]);
-    let bus = bus.catalog_handlers::<Payments, _>(Arc::new(Shipping), CatalogOptions::new());
-    bus.build().unwrap().start().await.unwrap();
-    let warnings = log.with("have no `prefix`");
-    assert_eq!(warnings.len(), 2, "{warnings:?}");
-    assert!(warnings[0].contains(r#"`prefix = "Handlers"`"#));
-    assert!(warnings[1].contains(r#"`prefix = "Payments"`"#));
 }
 
 #[tokio::test(start_paused = true)]

@@ -638,6 +638,7 @@ async fn reads(interest: Option<Interest>) -> (usize, usize) {
         builder = builder.observer(recorder(interest).0);
     }
     let bus = builder.build().unwrap();
+    reads.store(0, Ordering::SeqCst);
     bus.publish_detached(note("a")).await.unwrap();
     let published = reads.swap(0, Ordering::SeqCst);
     assert_eq!(bus.drain().await.unwrap(), 1);

@@ -276,6 +276,9 @@ async fn republishing_an_id_runs_only_newly_added_handlers() {
     let second = Seen::<String>::default();
     let (again, added) = (second.clone(), second.clone());
     let new = builder(store)
+        .clock(relaybus::clock::VirtualClock::starting_at(
+            start_time().after(secs(2)),
+        ))
         .source("orders")
         .handler(Handler::new("notes", move |_: Envelope<Note>, _| {
             again.handled("notes")

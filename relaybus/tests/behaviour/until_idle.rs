@@ -18,8 +18,8 @@ use relaybus::{
 use serde::{Deserialize, Serialize};
 
 use crate::kit::{
-    Broker, Fault, Logged, Note, Placed, Probe, Seen, crash_with_everything, deliveries, ms, note,
-    pass, placed, secs, soon_or_fail, start_time,
+    Broker, Fault, Note, Placed, Probe, Seen, crash_with_everything, deliveries, ms, note, pass,
+    placed, secs, soon_or_fail, start_time,
 };
 
 const HOUR: Duration = secs(3_600);
@@ -713,20 +713,22 @@ async fn waiting_makes_few_store_calls_and_none_after_cancellation() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn drain_warns_once_and_only_beside_its_own_dispatcher() {
-    let (service, logged) = (Service::new(), Logged::capture());
-    for enabled in [false, true] {
-        let builder = service
-            .builder(enabled.into())
-            .dispatcher(options().enabled(enabled));
-        let bus = builder.handler(service.slow()).build().unwrap();
-        bus.drain().await.unwrap();
-        bus.start().await.unwrap();
-        bus.run_once().await.unwrap();
-        assert!(logged.with("`until_idle`").is_empty());
-        for _ in 0..2 {
-            bus.drain().await.unwrap();
-            assert_eq!(logged.with("`until_idle`").len(), usize::from(enabled));
+async fn drain_on_a_started_bus_waits_for_its_dispatcher() {
+    let done = Seen::<()>::default();
+    let handled = done.clone();
+    let slow = Handler::new("slow", move |_: Envelope<Note>, _| {
+        let handled = handled.clone();
+        async move {
+            pass(secs(5)).await;
+            handled.handled(()).await
         }
+    });
+    let bus = crate::kit::memory().handler(slow).build().unwrap();
+    bus.start().await.unwrap();
+    for _ in 0..10 {
+        bus.publish_detached(note("a")).await.unwrap();
     }
+    pass(secs(1)).await;
+    bus.drain().await.unwrap();
+    assert_eq!(done.count(), 10);
 }

@@ -48,11 +48,12 @@ impl SubscriptionStore for SimStore {
 
     fn scan_events<'a>(
         &'a self,
+        since: Option<Timestamp>,
         after: Option<&'a str>,
         limit: usize,
     ) -> Answer<'a, Page<EventSummary>> {
         // Small pages let faults and crashes interrupt a backfill.
-        self.inner.scan_events(after, limit.min(16))
+        self.inner.scan_events(since, after, limit.min(16))
     }
 
     fn recent_events(&self, since: Timestamp, limit: usize) -> Answer<'_, Vec<EventSummary>> {

@@ -43,7 +43,7 @@ macro_rules! on {
     ($store:ident: $($more:tt)*) => {
         tests! { $store:
             subscriptions::a_subscribed_handler_receives_events_from_publishers_that_lack_it
-            subscriptions::starting_a_bus_with_a_new_subscription_waits_for_a_publishers_open_transaction
+            subscriptions::workers_that_start_after_the_api_get_its_events_in_key_order
             subscriptions::drain_handles_what_another_bus_published
             subscriptions::a_backfill_adds_and_an_unsubscribe_discards_hundreds_of_deliveries
             scheduling::higher_priorities_run_first_and_tenants_alternate
@@ -94,17 +94,24 @@ macro_rules! on_durable {
     };
 }
 
-on! { memory: timers::timers_outlast_thirty_days_of_purging_and_erasing }
+on! { memory:
+    subscriptions::a_worker_starts_beside_a_long_transaction_and_gets_its_events_in_key_order
+    timers::timers_outlast_thirty_days_of_purging_and_erasing
+}
 on_durable! { sqlite:
     timers::timers_outlast_thirty_days_of_purging_and_erasing
     jobs::waiting_inside_a_transaction_is_an_error
 }
 #[cfg(feature = "postgres")]
 on_durable! { postgres:
+    subscriptions::a_worker_starts_beside_a_long_transaction_and_gets_its_events_in_key_order
     subscriptions::a_transaction_with_an_old_snapshot_publishes_to_a_new_subscription
     timers::firing_a_timer_does_not_deadlock_with_a_transaction_that_cancels_it
     timers::a_timer_fires_although_publishers_keep_its_ordering_key_locked
     timers::a_publisher_with_a_wrong_clock_schedules_by_the_servers_clock
 }
 #[cfg(feature = "mongodb")]
-on_durable! { mongodb: timers::a_publisher_with_a_wrong_clock_schedules_by_the_servers_clock }
+on_durable! { mongodb:
+    subscriptions::a_worker_starts_beside_a_long_transaction_and_gets_its_events_in_key_order
+    timers::a_publisher_with_a_wrong_clock_schedules_by_the_servers_clock
+}

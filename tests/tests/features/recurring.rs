@@ -65,6 +65,8 @@ async fn check_at(database: &TestDatabase, time: Timestamp, schedule: Recurring)
 
 async fn deploy(database: &TestDatabase, schedule: Recurring, handler: &str) -> RelayBus {
     RelayBus::builder(database.open().await)
+        // A subscriber would get the event that was stored in the second before its bus was built.
+        .durable_subscriptions(false)
         .recurring(schedule)
         .handler(Handler::raw(handler, [Opened::TYPE], async |_, _| {}))
         .build()

@@ -32,7 +32,6 @@ pub(crate) async fn a_stopped_bus_drops_its_state(database: &TestDatabase) {
     };
     let calls = Arc::new(AtomicUsize::new(0));
     let bus = RelayBus::builder(database.open_with(options).await)
-        .durable_subscriptions(true)
         .provide_shared(calls.clone())
         .handlers(handlers![plain, transactional])
         .build()

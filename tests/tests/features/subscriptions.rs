@@ -1,14 +1,12 @@
 //! Durable subscriptions with several buses in one process, each with its own connections and caches.
 
-use std::pin::pin;
 use std::sync::{Arc, Mutex};
-use std::time::Duration;
 
 use relaybus::admin::{Action, Actor, HandlerId};
 use relaybus::store::EventStore;
 use relaybus::{Event, EventBatch, Handler, RelayBus};
 use relaybus_tests::database::TestDatabase;
-use relaybus_tests::deployment::{Opened, number_of, opened, start};
+use relaybus_tests::deployment::{Closed, Opened, number_of, opened, start};
 
 use crate::checks::{by_key, until};
 
@@ -35,7 +33,7 @@ impl Handled {
 }
 
 async fn bus(database: &TestDatabase, handlers: impl IntoIterator<Item = Handler>) -> RelayBus {
-    let builder = RelayBus::builder(database.open().await).durable_subscriptions(true);
+    let builder = RelayBus::builder(database.open().await);
     handlers
         .into_iter()
         .fold(builder, |builder, handler| builder.handler(handler))
@@ -109,33 +107,63 @@ pub(crate) async fn a_subscribed_handler_receives_events_from_publishers_that_la
     api.stop().await.unwrap();
 }
 
-pub(crate) async fn starting_a_bus_with_a_new_subscription_waits_for_a_publishers_open_transaction(
+pub(crate) async fn workers_that_start_after_the_api_get_its_events_in_key_order(
     database: &TestDatabase,
 ) {
+    let (ledger, audit) = (Handled::default(), Handled::default());
     let api = started(database, []).await;
-    let worker = bus(database, [Handled::default().handler("ledger")]).await;
-    let mut open = api.begin().await.unwrap();
-    api.publish(open.store_transaction(), opened(0))
+    for number in 0..20 {
+        publish(&api, number).await;
+    }
+    api.publish_all_detached(EventBatch::from_iter((20..620).map(opened)))
         .await
         .unwrap();
-    // Start the worker on another task, because the SQLite store rejects a separate write from a task with an open
-    // transaction.
-    let starting = tokio::spawn(async move { start(&worker).await.map(|()| worker) });
-    let mut starting = pin!(starting);
-    if api.store().capabilities().concurrent_writers {
-        until("the worker has subscribed", async || {
-            !api.admin().subscriptions().await.unwrap().is_empty()
-        })
-        .await;
-    }
-    // Wait longer than `start` normally takes on MongoDB, where it lets the publishers' subscription caches expire.
-    let early = tokio::time::timeout(Duration::from_secs(3), &mut starting).await;
-    assert!(
-        early.is_err(),
-        "`start` has returned before the transaction ended"
+    let first = bus(database, [ledger.handler("ledger")]).await;
+    let publishing = async {
+        for number in 620..650 {
+            publish(&api, number).await;
+        }
+    };
+    let (start, ()) = tokio::join!(first.start(), publishing);
+    start.unwrap();
+    ledger.expect(0..650).await;
+
+    // The first worker's adoption does not hide the events from the second.
+    let second = started(database, [audit.handler("audit")]).await;
+    second.until_idle().await.unwrap();
+    let adopted = audit.0.lock().unwrap().clone();
+    assert_eq!(
+        by_key(adopted.into_iter().filter(|number| *number < 620)),
+        by_key(0..620)
     );
+    for bus in [first, second, api] {
+        bus.stop().await.unwrap();
+    }
+}
+
+pub(crate) async fn a_worker_starts_beside_a_long_transaction_and_gets_its_events_in_key_order(
+    database: &TestDatabase,
+) {
+    let (ledger, audit) = (Handled::default(), Handled::default());
+    let api = started(database, [ledger.handler("ledger")]).await;
+    let worker = bus(database, [audit.handler("audit")]).await;
+    let mut open = api.begin().await.unwrap();
+    let events = EventBatch::from_iter((0..10).map(opened));
+    api.publish_all(open.store_transaction(), events)
+        .await
+        .unwrap();
+    // This event commits before the handler subscribes, so the backfill must leave it out.
+    api.publish_detached(opened(99))
+        .key("beside")
+        .await
+        .unwrap();
+    worker.start().await.unwrap();
     open.commit().await.unwrap();
-    starting.await.unwrap().unwrap().stop().await.unwrap();
+    for number in 10..30 {
+        publish(&api, number).await;
+    }
+    audit.expect(0..30).await;
+    worker.stop().await.unwrap();
     api.stop().await.unwrap();
 }
 
@@ -166,8 +194,13 @@ pub(crate) async fn a_backfill_adds_and_an_unsubscribe_discards_hundreds_of_deli
     let api = started(database, []).await;
     let events: EventBatch = (0..600).map(opened).collect();
     api.publish_all_detached(events).await.unwrap();
-    let worker = started(database, [Handled::default().handler("ledger")]).await;
-    worker.stop().await.unwrap();
+    // An added type adopts no past events.
+    let earlier = Handler::raw("ledger", [Closed::TYPE], |_, _| async {});
+    for handler in [earlier, Handled::default().handler("ledger")] {
+        let worker = started(database, [handler]).await;
+        worker.until_idle().await.unwrap();
+        worker.stop().await.unwrap();
+    }
     let handler = HandlerId::new("ledger").unwrap();
     for added in [600, 0] {
         let backfill = Action::Backfill {

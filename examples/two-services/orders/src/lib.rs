@@ -45,7 +45,6 @@ pub fn route() -> CatalogRoute<OrderEvents> {
 pub fn builder(store: SqliteStore, transport: Arc<dyn Transport>) -> RelayBusBuilder<SqliteStore> {
     RelayBus::builder(store)
         .source("orders")
-        .durable_subscriptions(true)
         .module::<orders>()
         .transport(transport)
         .receive_from("wire", ["two-services.shipments"])

@@ -67,7 +67,6 @@ async fn call_back(event: OrderCancelled, tx: &mut SqliteTransaction) -> Result 
 pub fn builder(store: SqliteStore, transport: Arc<dyn Transport>) -> RelayBusBuilder<SqliteStore> {
     RelayBus::builder(store)
         .source("shipping")
-        .durable_subscriptions(true)
         .module::<shipping>()
         .transport(transport)
         .receive_from("wire", ["two-services.orders"])

@@ -2,6 +2,8 @@
 //!
 //! Each subscription is a document in `meta`: `{ _id: { h: <handler>, t: <type> }, ready, seen }`.
 
+use std::time::Duration;
+
 use futures_util::{FutureExt, TryStreamExt};
 use mongodb::bson::{Bson, Document, RawDocument, doc};
 use mongodb::options::{ReadConcern, ReadPreference, SelectionCriteria};
@@ -61,23 +63,45 @@ impl SubscriptionStore for Inner {
     }
 
     fn open_transactions(&self) -> Answer<'_, Vec<String>> {
+        let name = |found: &Document| {
+            let session = match found.get("session") {
+                Some(Bson::Binary(id)) => id.to_uuid().map(|id| id.to_string()).ok(),
+                _ => None,
+            };
+            format!(
+                "the transaction {} of the MongoDB session {} (see `db.currentOp()`)",
+                found.get_i64("number").unwrap_or(0),
+                session.unwrap_or_default()
+            )
+        };
+        Box::pin(async move {
+            Ok(self
+                .visible_transactions()
+                .await?
+                .iter()
+                .map(name)
+                .collect())
+        })
+    }
+
+    fn oldest_transaction(&self) -> Answer<'_, Option<Duration>> {
         Box::pin(async {
-            match self.all_transactions(true).await {
-                // Without the `inprog` privilege, a user sees only its own transactions.
-                Err(error) if code_in(&error) == Some(UNAUTHORIZED) => {
-                    self.all_transactions(false).await
-                }
-                found => found,
-            }
+            let open = self.visible_transactions().await?;
+            let micros = open
+                .iter()
+                .try_fold(0, |max, one| Some(one.get_i64("age").ok()?.max(max)));
+            Ok(micros.map(|micros| Duration::from_micros(micros.unsigned_abs())))
         })
     }
 
     fn scan_events<'a>(
         &'a self,
+        since: Option<Timestamp>,
         after: Option<&'a str>,
         limit: usize,
     ) -> Answer<'a, Page<EventSummary>> {
-        self.with_query_permit(self.summaries(i64::MIN, 1, after, limit))
+        let since = since.map_or(i64::MIN, Timestamp::as_micros);
+        self.with_query_permit(self.summaries(since, 1, after, limit))
     }
 
     fn recent_events(&self, since: Timestamp, limit: usize) -> Answer<'_, Vec<EventSummary>> {
@@ -124,14 +148,24 @@ impl Inner {
         })
     }
 
+    async fn visible_transactions(&self) -> Result<Vec<Document>> {
+        match self.all_transactions(true).await {
+            // Without the `inprog` privilege, a user sees only its own transactions.
+            Err(error) if code_in(&error) == Some(UNAUTHORIZED) => {
+                self.all_transactions(false).await
+            }
+            found => found,
+        }
+    }
+
     /// Describes each open transaction, in all databases. Registering a subscription waits for these transactions,
     /// because they may publish events that have no delivery for the newly subscribed handler. The server does not
     /// report what an idle transaction has written, so the list cannot be narrowed to publishers.
-    async fn all_transactions(&self, all_users: bool) -> Result<Vec<String>> {
+    async fn all_transactions(&self, all_users: bool) -> Result<Vec<Document>> {
         let pipeline = [
             doc! { "$currentOp": { "allUsers": all_users, "idleSessions": true } },
             doc! { "$match": { "transaction": { "$exists": true } } },
-            doc! { "$project": { "session": "$lsid.id", "number": "$transaction.parameters.txnNumber" } },
+            doc! { "$project": { "session": "$lsid.id", "number": "$transaction.parameters.txnNumber", "age": { "$toLong": "$transaction.timeOpenMicros" } } },
         ];
         let admin = self.server.db.client().database("admin");
         let listed = async {
@@ -143,22 +177,9 @@ impl Inner {
                 .try_collect()
                 .await
         };
-        let found: Vec<Document> = self
-            .server
+        self.server
             .call("list the open transactions", TIMEOUT, listed.boxed())
-            .await?;
-        let name = |found: &Document| {
-            let session = match found.get("session") {
-                Some(Bson::Binary(id)) => id.to_uuid().map(|id| id.to_string()).ok(),
-                _ => None,
-            };
-            format!(
-                "the transaction {} of the MongoDB session {} (see `db.currentOp()`)",
-                found.get_i64("number").unwrap_or(0),
-                session.unwrap_or_default()
-            )
-        };
-        Ok(found.iter().map(name).collect())
+            .await
     }
 
     /// Returns a page of the events that were stored at or after `since`. `direction` is 1 for oldest first, and -1 for

@@ -4,6 +4,8 @@
 //! transaction ends. After a change of the subscriptions, `pg_locks` therefore shows every open transaction that may
 //! still publish with the earlier ones.
 
+use std::time::Duration;
+
 use relaybus::event::{EventId, EventType};
 use relaybus::store::operate::{Answer, Edits, Page, Record, Step, invalid_cursor};
 use relaybus::store::subscriptions::{
@@ -92,11 +94,28 @@ impl SubscriptionStore for Inner {
         })
     }
 
+    fn oldest_transaction(&self) -> Answer<'_, Option<Duration>> {
+        self.answer(async {
+            let found = self
+                .read_all(&self.sql.oldest_transaction, |row| {
+                    row.try_get::<Option<f64>, _>(0)
+                })
+                .await?;
+            Ok(found
+                .first()
+                .and_then(|seconds| Duration::try_from_secs_f64((*seconds)?).ok()))
+        })
+    }
+
     fn scan_events<'a>(
         &'a self,
+        since: Option<Timestamp>,
         after: Option<&'a str>,
         limit: usize,
     ) -> Answer<'a, Page<EventSummary>> {
+        if let Some(since) = since {
+            return self.answer(self.scan_since(since, after, limit.max(1)));
+        }
         self.answer(async move {
             let after: Vec<u8> = match after {
                 Some(text) => decode_cursor(text).ok_or_else(|| invalid_cursor(text))?,
@@ -138,6 +157,45 @@ impl SubscriptionStore for Inner {
 }
 
 impl Inner {
+    /// Scans by age. A cursor has the time and the id of a page's last event.
+    async fn scan_since(
+        &self,
+        since: Timestamp,
+        after: Option<&str>,
+        limit: usize,
+    ) -> Result<Page<EventSummary>> {
+        let parse = |text: &str| {
+            let (micros, id) = text.split_once('_')?;
+            Some((
+                Timestamp::from_micros(micros.parse().ok()?),
+                decode_cursor(id)?,
+            ))
+        };
+        let (since, after) = match after {
+            Some(text) => parse(text).ok_or_else(|| invalid_cursor(text))?,
+            None => (since, Vec::new()),
+        };
+        let binds = Binds::default()
+            .bind("since", Time::from(since))
+            .bind("after", after)
+            .bind("limit", rows::bigint(limit));
+        let query =
+            AdminQuery::new(SCANNING, &self.sql.scan_events_since, binds).with_bitmap_scan();
+        let found = query
+            .fetch(self, |row| {
+                Ok((rows::time(row, "created_at")?, summary(row)?))
+            })
+            .await?;
+        let last = found.last().filter(|_| found.len() >= limit);
+        Ok(Page {
+            next: last.map(|(at, (id, _))| format!("{}_{}", at.as_micros(), encode_cursor(id))),
+            items: found
+                .into_iter()
+                .filter_map(|(_, (_, event))| event)
+                .collect(),
+        })
+    }
+
     async fn read_all<T>(
         &self,
         statement: &Statement,

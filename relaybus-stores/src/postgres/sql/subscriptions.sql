@@ -82,12 +82,26 @@ SELECT virtualtransaction, pid FROM pg_locks
 WHERE locktype = 'relation' AND relation = to_regclass('{events}') AND mode = 'RowExclusiveLock'
   AND database = (SELECT oid FROM pg_database WHERE datname = current_database())
 
+-- name: oldest_transaction
+-- The age in seconds of the oldest of those transactions. It is null if one is prepared, or belongs to a role whose
+-- activity this role may not see.
+SELECT CASE WHEN count(a.xact_start) = count(*) THEN coalesce(extract(epoch FROM clock_timestamp() - min(a.xact_start)), 0) END::float8
+FROM ({>open_transactions}) t LEFT JOIN pg_stat_get_activity(NULL) a ON a.pid = t.pid
+
 -- name: event_summary
 SELECT e.id, e.type, e.created_at, e.headers::text AS headers,
   ARRAY(SELECT h.name FROM {handlers} h WHERE h.id = ANY(e.handlers)) AS handlers FROM {events} e
 
 -- name: scan_events
 {>event_summary} WHERE e.id > :after ORDER BY e.id LIMIT :limit
+
+-- name: scan_events_since
+-- The index has no ids, so the events of one instant are sorted. The inner subquery bounds that sort.
+{>event_summary} WHERE e.id = ANY(ARRAY(
+  SELECT p.id FROM {events} p WHERE p.created_at >= :since::timestamptz AND (p.created_at > :since OR p.id > :after::bytea)
+    AND p.created_at <= coalesce(
+      (SELECT n.created_at FROM {events} n WHERE n.created_at > :since ORDER BY n.created_at OFFSET :limit::bigint LIMIT 1), 'infinity')
+  ORDER BY p.created_at, p.id LIMIT :limit)) ORDER BY e.created_at, e.id
 
 -- name: recent_events
 {>event_summary} WHERE e.created_at >= :since LIMIT :limit

@@ -29,6 +29,7 @@ const RENEWING: &str = "renew the subscriptions of the worker's handlers";
 const PREFIX: &str = "subscription ";
 /// The prefix of the pagination cursors of `scan_events`. It lets that list reject another list's cursor.
 const SCAN: &str = "s";
+const BACKWARDS: &str = "backwards";
 
 impl SubscriptionStore for Inner {
     fn version(&self) -> Answer<'_, i64> {
@@ -84,11 +85,17 @@ impl SubscriptionStore for Inner {
 
     fn scan_events<'a>(
         &'a self,
+        since: Option<Timestamp>,
         after: Option<&'a str>,
         limit: usize,
     ) -> Answer<'a, Page<EventSummary>> {
         Box::pin(async move {
-            let seq = PageCursor::read(SCAN, after)?.map_or(i64::MIN, |after| after.seq);
+            // No index has the events' times, so a scan of recent events begins with the newest.
+            let (list, statement, first) = match since {
+                Some(_) => (BACKWARDS, &self.sql.operate.scan_events_backwards, i64::MAX),
+                None => (SCAN, &self.sql.operate.scan_events, i64::MIN),
+            };
+            let seq = PageCursor::read(list, after)?.map_or(first, |after| after.seq);
             let binds = Binds::default()
                 .with("seq", seq)
                 .with("limit", rows_for(limit.max(1)));
@@ -99,11 +106,16 @@ impl SubscriptionStore for Inner {
                 };
                 Ok((summary(row)?, cursor))
             };
-            let found = self
-                .fetch(&self.sql.operate.scan_events, binds, read)
-                .await?;
-            let Page { items, next } = page_of(SCAN, found, limit.max(1));
-            let items = items.into_iter().flatten().collect();
+            let found = self.fetch(statement, binds, read).await?;
+            let Page { items, next } = page_of(list, found, limit.max(1));
+            let items = Vec::from_iter(
+                items
+                    .into_iter()
+                    .flatten()
+                    .filter(|event| Some(event.stored_at) >= since),
+            );
+            // Publishers read the clock before they get the write lock, so one older event does not end the scan.
+            let next = next.filter(|_| since.is_none() || !items.is_empty());
             Ok(Page { items, next })
         })
     }

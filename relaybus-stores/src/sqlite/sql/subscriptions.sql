@@ -37,6 +37,9 @@ SELECT e.seq, e.id, e.type, e.created_at, e.headers,
 -- name: scan_events
 {>event_summary} WHERE e.seq > :seq ORDER BY e.seq LIMIT :limit + 0;
 
+-- name: scan_events_backwards
+{>event_summary} WHERE e.seq < :seq ORDER BY e.seq DESC LIMIT :limit + 0;
+
 -- name: recent_events
 {>event_summary} WHERE e.seq > (SELECT max(seq) FROM {events}) - :limit AND e.created_at >= :since;
 

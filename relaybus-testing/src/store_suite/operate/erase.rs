@@ -110,7 +110,7 @@ pub async fn an_erased_event_gets_no_delivery<F: StoreFactory>(f: &F) {
         let backfill = SubscriptionChange::Deliver(handler("backfilled"), all.to_vec());
         let step: Step = step(Change::Discard(Vec::new()), at(1));
         assert_eq!(store.apply_change(&step, &backfill).await.unwrap().count, 1);
-        let scanned = store.scan_events(None, 10).await.unwrap().items;
+        let scanned = store.scan_events(None, None, 10).await.unwrap().items;
         let erased = scanned.iter().filter(|event| event.is_erased);
         assert_eq!(
             sorted(erased.map(|event| event.id.as_str()).collect()),

@@ -59,7 +59,7 @@ impl Admin {
             .await?;
         detail += match subscriptions.is_empty() {
             true => {
-                "Enable `durable_subscriptions` on the workers and upgrade every publisher, then "
+                "Upgrade the workers and remove `durable_subscriptions(false)` from them, then "
             }
             false => "The handler is subscribed now, so ",
         };

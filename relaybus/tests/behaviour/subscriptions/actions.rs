@@ -11,6 +11,8 @@ use relaybus::{Backfill, Error, EventBatch, Handler, OnDead, RelayBus, Route};
 use super::{PLACED, SHIPPED, Service, id, recording, started};
 use crate::kit::{Broker, Fault, Placed, Probe, pass, placed, secs, shipped};
 
+const TOO_OLD_TO_ADOPT: std::time::Duration = secs(3_601);
+
 fn unsubscribe(event_type: Option<&'static str>, discard: bool) -> Action {
     let event_type = event_type.map(EventType::from_static);
     Action::Unsubscribe {
@@ -53,7 +55,7 @@ async fn a_removed_handler_is_reported_as_a_problem_until_it_is_unsubscribed() {
         "other",
         async |_: relaybus::Envelope<crate::kit::Note>, _| (),
     );
-    let _worker = started(service.durable().handler(other)).await;
+    let _worker = started(service.builder().handler(other)).await;
     pass(secs(1)).await;
     let need = api.admin().needs().await.unwrap().remove(0);
     assert_eq!(
@@ -91,7 +93,7 @@ async fn a_removed_handler_is_reported_as_a_problem_until_it_is_unsubscribed() {
 async fn a_subscription_can_be_removed_only_if_no_worker_handles_it() {
     let service = Service::new();
     service.subscribe("h", &[PLACED, SHIPPED]).await;
-    let _worker = started(service.durable().handler(recording("h", &[PLACED]).0)).await;
+    let _worker = started(service.builder().handler(recording("h", &[PLACED]).0)).await;
     pass(secs(1)).await;
     for event_type in [None, Some(PLACED)] {
         let error = service
@@ -147,7 +149,7 @@ async fn a_configured_backfill_runs_only_once_when_several_workers_start() {
         (
             started(
                 service
-                    .durable()
+                    .builder()
                     .handler(handler.backfill(Backfill::Last(secs(60)))),
             ),
             handled,
@@ -175,12 +177,13 @@ async fn a_backfill_does_not_resume_a_handler_that_an_operator_paused() {
         .publish_detached(placed("o", 1))
         .await
         .unwrap();
+    pass(TOO_OLD_TO_ADOPT).await;
     service.subscribe("h", &[PLACED]).await;
     service.act(Action::Pause(whole("h"))).await.unwrap();
     assert_eq!(service.act(backfill("h")).await.unwrap().count, 1);
     assert_eq!(service.api().admin().pauses().await.unwrap().len(), 1);
     let route = Route::to("kafka", "orders").event::<Placed>();
-    let relay = service.durable().transport(Broker::new("kafka").shared());
+    let relay = service.builder().transport(Broker::new("kafka").shared());
     let _relay = started(relay.route(route)).await;
     for (handler, why) in [
         ("typo", "no subscription"),
@@ -199,8 +202,9 @@ async fn a_handler_stays_paused_while_its_backfill_is_unfinished() {
     let service = Service::new();
     let (api, admin) = (service.api(), service.api().admin());
     api.publish_detached(placed("o", 1)).await.unwrap();
+    pass(TOO_OLD_TO_ADOPT).await;
     let (handler, handled) = recording("h", &[PLACED]);
-    let _worker = started(service.durable().handler(handler)).await;
+    let _worker = started(service.builder().handler(handler)).await;
     pass(secs(1)).await;
     let planned_earlier = admin.plan(backfill("h")).await.unwrap();
     tokio::select! {
@@ -254,7 +258,7 @@ async fn a_handler_stays_paused_while_its_backfill_is_unfinished() {
 #[tokio::test(start_paused = true)]
 async fn a_paused_handler_can_be_paused_again_during_a_backfill_and_stays_paused() {
     let service = Service::new();
-    let _worker = started(service.durable().handler(recording("h", &[PLACED]).0)).await;
+    let _worker = started(service.builder().handler(recording("h", &[PLACED]).0)).await;
     pass(secs(1)).await;
     service.act(Action::Pause(whole("h"))).await.unwrap();
     let (done, paused) = tokio::join!(service.act(backfill("h")), async {
@@ -268,7 +272,7 @@ async fn a_paused_handler_can_be_paused_again_during_a_backfill_and_stays_paused
 #[tokio::test(start_paused = true)]
 async fn a_pause_is_rejected_if_a_backfill_starts_concurrently() {
     let service = Service::new();
-    let _worker = started(service.durable().handler(recording("h", &[PLACED]).0)).await;
+    let _worker = started(service.builder().handler(recording("h", &[PLACED]).0)).await;
     pass(secs(1)).await;
     let store = Probe::new(service.store.clone());
     let operator = RelayBus::builder(store.clone()).clock(service.clock);
@@ -296,7 +300,7 @@ async fn a_backfill_keeps_the_rate_limits_of_its_handler() {
     let limited = Handler::raw("h", [PLACED], |_, _| async {
         Err::<(), _>(Error::rate_limited(secs(3_600)))
     });
-    let worker = started(service.durable().handler(limited)).await;
+    let worker = started(service.builder().handler(limited)).await;
     worker.publish_detached(placed("o", 1)).await.unwrap();
     pass(secs(2)).await;
     let limits: Vec<RateLimit> = worker.admin().rate_limits().await.unwrap();
@@ -344,7 +348,7 @@ async fn a_backfill_skips_events_whose_payloads_were_erased() {
 
     let (handler, handled) = recording("h", &[PLACED]);
     let parking: Handler = handler.backfill(Backfill::All).on_dead(OnDead::Park);
-    let worker = started(service.durable().handler(parking)).await;
+    let worker = started(service.builder().handler(parking)).await;
     worker.publish_detached(placed("o", 3)).await.unwrap();
     pass(secs(30)).await;
     assert_eq!(handled.count(), 2);
@@ -364,7 +368,7 @@ async fn a_backfill_skips_events_whose_payloads_were_erased() {
 #[tokio::test(start_paused = true)]
 async fn operators_are_not_advised_to_deliver_an_event_to_a_handler_of_other_types() {
     let service = Service::new();
-    let _worker = started(service.durable().handler(recording("h", &[PLACED]).0)).await;
+    let _worker = started(service.builder().handler(recording("h", &[PLACED]).0)).await;
     pass(secs(1)).await;
     let (api, admin) = (service.api(), service.api().admin());
     let event = api.publish_detached(shipped("o")).await.unwrap().id;

@@ -2,6 +2,8 @@
 //! scenarios on every store.
 
 mod actions;
+mod adoption;
+mod derived_ids;
 mod registration;
 mod versions;
 mod without;
@@ -35,8 +37,9 @@ impl Service {
         RelayBus::builder(self.store.clone()).clock(self.clock)
     }
 
-    fn durable(&self) -> RelayBusBuilder<MemoryStore> {
-        self.builder().durable_subscriptions(true)
+    /// A bus that subscribes nothing, like one of release 0.11.0 with its defaults.
+    fn plain(&self) -> RelayBusBuilder<MemoryStore> {
+        self.builder().durable_subscriptions(false)
     }
 
     /// A bus without handlers.
@@ -46,7 +49,7 @@ impl Service {
 
     /// Leaves a durable subscription in the store, with no running worker for it.
     async fn subscribe(&self, id: &str, types: &[&str]) {
-        let worker = started(self.durable().handler(recording(id, types).0)).await;
+        let worker = started(self.builder().handler(recording(id, types).0)).await;
         worker.stop().await.unwrap();
     }
 

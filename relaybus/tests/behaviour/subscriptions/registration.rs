@@ -1,7 +1,8 @@
 //! How `bus.start()` registers durable subscriptions, and how other buses learn about them.
 
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
+use relaybus::admin::{Action, PauseTarget};
 use relaybus::bus::UnroutedEvents;
 use relaybus::clock::Timestamp;
 use relaybus::event::{EventId, EventType, RawPayload};
@@ -41,14 +42,19 @@ fn received(event_type: &'static str) -> Envelope {
 }
 
 #[tokio::test(start_paused = true)]
-async fn subscribing_fails_at_startup_while_an_older_publishing_transaction_stays_open() {
+async fn a_paused_handler_does_not_start_while_an_older_publishing_transaction_stays_open() {
     let service = Service::new();
     let api = service.api();
+    let pause = Action::Pause(PauseTarget {
+        handler: id("h"),
+        key: None,
+    });
+    service.act(pause).await.unwrap();
     let mut open = api.begin().await.unwrap();
     api.publish(open.store_transaction(), placed("o", 1))
         .await
         .unwrap();
-    let worker = service.durable().handler(recording("h", &[PLACED]).0);
+    let worker = service.builder().handler(recording("h", &[PLACED]).0);
     let worker = worker.build().unwrap();
 
     let error = worker.start().await.unwrap_err();
@@ -77,7 +83,7 @@ async fn subscribing_fails_at_startup_while_an_older_publishing_transaction_stay
     api.publish(open.store_transaction(), placed("o", 2))
         .await
         .unwrap();
-    started(service.durable().handler(recording("h", &[PLACED]).0)).await;
+    started(service.builder().handler(recording("h", &[PLACED]).0)).await;
 }
 
 #[tokio::test(start_paused = true)]
@@ -138,7 +144,7 @@ async fn a_route_with_a_durable_subscription_does_not_forward_received_events() 
     let (handler, handled) = recording("h", &[PLACED]);
     let _worker = started(
         service
-            .durable()
+            .builder()
             .transport(broker.shared())
             .route(route)
             .handler(handler),
@@ -161,7 +167,7 @@ async fn a_route_with_a_durable_subscription_does_not_forward_received_events() 
 async fn an_old_worker_postpones_an_unknown_event_type_only_while_a_newer_worker_seems_alive() {
     let service = Service::new();
     let old = service
-        .durable()
+        .builder()
         .reports(false)
         .handler(recording("h", &[PLACED]).0);
     let old = started(old).await;
@@ -182,7 +188,7 @@ async fn an_old_worker_postpones_an_unknown_event_type_only_while_a_newer_worker
 async fn a_worker_resubscribes_after_the_store_loses_its_subscriptions() {
     let service = Service::new();
     let (handler, handled) = recording("h", &[PLACED]);
-    let _worker = started(service.durable().handler(handler)).await;
+    let _worker = started(service.builder().handler(handler)).await;
     let all = service.store.subscriptions().await.unwrap();
     service.store.remove_subscriptions(&all).await.unwrap();
     pass(secs(11)).await;
@@ -199,12 +205,14 @@ async fn a_worker_resubscribes_after_the_store_loses_its_subscriptions() {
 
 #[tokio::test(start_paused = true)]
 async fn a_handler_also_subscribes_to_the_former_names_of_its_event_type() {
-    let (service, log) = (Service::new(), Logged::capture());
-    let without = refusal(service.builder().handlers(handlers![count_crates]));
-    assert!(without.contains("durable_subscriptions(true)"), "{without}");
-    let worker = started(service.durable().handlers(handlers![count_crates])).await;
+    let service = Service::new();
+    let without = refusal(service.plain().handlers(handlers![count_crates]));
+    assert!(
+        without.contains("durable_subscriptions(false)"),
+        "{without}"
+    );
+    let worker = started(service.builder().handlers(handlers![count_crates])).await;
     assert_eq!(service.subscribed().await.len(), 2);
-    assert_eq!(log.with("Rust path").len(), 1);
     let backfill = worker
         .admin()
         .actions(None, 1)
@@ -223,7 +231,7 @@ async fn a_handler_also_subscribes_to_the_former_names_of_its_event_type() {
 #[test]
 fn a_handler_of_raw_payloads_must_list_valid_event_types() {
     let raw = |types: &[&str]| Handler::raw("h", types, |_, _| async {});
-    let builder = || RelayBus::builder(MemoryStore::new());
+    let builder = || RelayBus::builder(MemoryStore::new()).durable_subscriptions(false);
     assert!(refusal(builder().handler(raw(&[]))).contains("no event types"));
     assert!(refusal(builder().handler(raw(&["a b"]))).contains("in handler `h`"));
     assert!(refusal(builder().handler(raw(&["a"]).backfill(Backfill::All))).contains("backfill"));
@@ -244,6 +252,8 @@ struct Interrupted {
     inner: MemoryStore,
     has_read: AtomicBool,
     is_supported: bool,
+    /// The calls that wait for transactions or scan events.
+    slow_calls: AtomicUsize,
 }
 
 impl Interrupted {
@@ -252,6 +262,7 @@ impl Interrupted {
             inner,
             has_read: AtomicBool::new(false),
             is_supported,
+            slow_calls: AtomicUsize::new(0),
         }
     }
 
@@ -299,19 +310,23 @@ impl SubscriptionStore for Interrupted {
     }
 
     fn advance_version(&self) -> Answer<'_, ()> {
+        self.slow_calls.fetch_add(1, Ordering::Relaxed);
         self.inner.advance_version()
     }
 
     fn open_transactions(&self) -> Answer<'_, Vec<String>> {
+        self.slow_calls.fetch_add(1, Ordering::Relaxed);
         self.inner.open_transactions()
     }
 
     fn scan_events<'a>(
         &'a self,
+        since: Option<Timestamp>,
         after: Option<&'a str>,
         limit: usize,
     ) -> Answer<'a, Page<EventSummary>> {
-        self.inner.scan_events(after, limit)
+        self.slow_calls.fetch_add(1, Ordering::Relaxed);
+        self.inner.scan_events(since, after, limit)
     }
 
     fn recent_events(&self, since: Timestamp, limit: usize) -> Answer<'_, Vec<EventSummary>> {
@@ -351,18 +366,12 @@ async fn a_store_wrapper_without_subscription_support_can_publish_but_not_subscr
         RelayBus::builder(Interrupted::new(service.store.clone(), false))
             .handler(recording("h", &[PLACED]).0)
     };
-    started(builder())
+    started(builder().durable_subscriptions(false))
         .await
         .publish_detached(placed("o", 1))
         .await
         .unwrap();
-    let error = builder()
-        .durable_subscriptions(true)
-        .build()
-        .unwrap()
-        .start()
-        .await
-        .unwrap_err();
+    let error = builder().build().unwrap().start().await.unwrap_err();
     assert!(error.to_string().contains("subscription_store"), "{error}");
 }
 
@@ -371,13 +380,13 @@ async fn a_manually_dispatched_bus_receives_events_published_since_it_was_built(
     let service = Service::new();
     let api = service.api();
     api.publish_detached(placed("older", 0)).await.unwrap();
-    pass(secs(5)).await;
+    pass(secs(3_600)).await;
     let build = |builder: relaybus::bus::RelayBusBuilder<MemoryStore>, id: &str| {
         builder.handler(recording(id, &[PLACED]).0).build().unwrap()
     };
-    let worker = build(service.durable(), "worker");
-    let stopped = build(service.durable(), "stopped");
-    let plain = build(service.builder(), "plain");
+    let worker = build(service.builder(), "worker");
+    let stopped = build(service.builder(), "stopped");
+    let plain = build(service.plain(), "plain");
     for number in 1..=2 {
         api.publish_detached(placed("o", number)).await.unwrap();
         pass(secs(60)).await;
@@ -393,7 +402,7 @@ async fn a_manually_dispatched_bus_receives_events_published_since_it_was_built(
 async fn a_drain_does_not_wait_for_a_transaction_that_the_caller_has_open() {
     let service: Service = Service::new();
     let bus = service
-        .durable()
+        .builder()
         .handler(recording("worker", &[PLACED]).0)
         .build()
         .unwrap();
@@ -405,4 +414,20 @@ async fn a_drain_does_not_wait_for_a_transaction_that_the_caller_has_open() {
     transaction.commit().await.unwrap();
     assert_eq!(bus.drain().await.unwrap(), 1);
     assert_eq!(service.subscribed().await, [format!("worker {PLACED}")]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn only_a_new_subscription_waits_for_transactions_and_scans_events() {
+    let service = Service::new();
+    for is_restart in [false, true] {
+        let store = Interrupted::new(service.store.clone(), true);
+        let builder = RelayBus::builder(store).clock(service.clock);
+        let worker = started(builder.handler(recording("h", &[PLACED]).0)).await;
+        pass(secs(60)).await;
+        assert_eq!(
+            worker.store().slow_calls.load(Ordering::Relaxed) == 0,
+            is_restart
+        );
+        worker.stop().await.unwrap();
+    }
 }

@@ -60,10 +60,10 @@ async fn a_subscription_still_receives_events_after_their_type_is_renamed() {
         .await
         .unwrap();
     let early = Handler::new("early", |_: Envelope<Renamed>, _| async {});
-    let early = started(service.durable().handler(early)).await;
+    let early = started(service.builder().handler(early)).await;
     early.receive(received("order.placed.v2")).await.unwrap();
     let (late, handled) = recording("late", &["order.placed.v2"]);
-    let _late = started(service.durable().handler(late)).await;
+    let _late = started(service.builder().handler(late)).await;
     pass(secs(5)).await;
     assert_eq!(handled.count(), 2);
 }
@@ -71,7 +71,7 @@ async fn a_subscription_still_receives_events_after_their_type_is_renamed() {
 #[tokio::test(start_paused = true)]
 async fn the_inbox_stores_an_unhandled_event_only_if_another_version_of_its_type_is_handled() {
     let (service, log) = (Service::new(), Logged::capture());
-    let bus = started(service.durable().handler(recording("h", &[PLACED]).0)).await;
+    let bus = started(service.builder().handler(recording("h", &[PLACED]).0)).await;
     for name in ["order.placed.v2", "order.placed", "order.placed-V10"] {
         let outcome = bus.receive(received(name)).await.unwrap();
         assert_eq!(outcome, ReceiveOutcome::Accepted, "{name}");
@@ -91,7 +91,7 @@ async fn the_inbox_stores_an_unhandled_event_only_if_another_version_of_its_type
 #[tokio::test(start_paused = true)]
 async fn renaming_a_routed_event_type_logs_one_warning_about_the_obsolete_route() {
     let (service, log, broker) = (Service::new(), Logged::capture(), Broker::new("kafka"));
-    let relay = || service.durable().transport(broker.shared());
+    let relay = || service.builder().transport(broker.shared());
     let old = started(relay().route(Route::catalog(produce::<Before>(), "kafka"))).await;
     old.stop().await.unwrap();
     let new = started(relay().route(Route::catalog(produce::<After>(), "kafka"))).await;
@@ -117,10 +117,10 @@ async fn renaming_a_routed_event_type_logs_one_warning_about_the_obsolete_route(
 #[tokio::test(start_paused = true)]
 async fn the_backfill_of_a_new_route_skips_received_events() {
     let (service, broker) = (Service::new(), Broker::new("kafka"));
-    let relay = |route: Route| service.durable().transport(broker.shared()).route(route);
+    let relay = |route: Route| service.builder().transport(broker.shared()).route(route);
     let old = started(relay(Route::to("kafka", "orders").event::<Placed>())).await;
     let early = Handler::new("early", |_: Envelope<Renamed>, _| async {});
-    let early = started(service.durable().handler(early)).await;
+    let early = started(service.builder().handler(early)).await;
     let api = service.api();
     api.publish_detached(placed("o", 0)).await.unwrap();
     early.receive(received("order.placed.v2")).await.unwrap();
@@ -152,7 +152,7 @@ async fn roll_out(versions: [Option<&str>; 2], stops_after: u64) -> (Vec<i64>, b
     let worker = |version: Option<&str>| -> RelayBusBuilder<MemoryStore> {
         version
             .into_iter()
-            .fold(service.durable(), RelayBusBuilder::version)
+            .fold(service.builder(), RelayBusBuilder::version)
     };
     let keep = seen.clone();
     let old = Handler::new("h", move |event: Envelope<Placed>, _| {

@@ -17,7 +17,7 @@ async fn problems(bus: &RelayBus<MemoryStore>) -> Vec<NeedKind> {
 async fn missed_events_are_logged_and_reported_to_operators_until_a_backfill() {
     let (service, log) = (Service::new(), Logged::capture());
     let api = service.api();
-    let earlier = service.builder().handler(recording("other", &[PLACED]).0);
+    let earlier = service.plain().handler(recording("other", &[PLACED]).0);
     let earlier = earlier.build().unwrap();
     earlier
         .publish_detached(placed("before the handler existed", 0))
@@ -25,7 +25,7 @@ async fn missed_events_are_logged_and_reported_to_operators_until_a_backfill() {
         .unwrap();
     earlier.drain().await.unwrap();
     pass(secs(1)).await;
-    let worker = started(service.builder().handler(recording("h", &[PLACED]).0)).await;
+    let worker = started(service.plain().handler(recording("h", &[PLACED]).0)).await;
     worker
         .publish_detached(placed("delivered", 1))
         .await
@@ -42,14 +42,14 @@ async fn missed_events_are_logged_and_reported_to_operators_until_a_backfill() {
     assert_eq!(log.with("is missing events").len(), 1);
     for warning in [log.with("is missing events"), log.with("has no handler")] {
         let names = |text: &str| warning[0].contains(text);
-        assert!(
-            names("`durable_subscriptions`") && names("`relaybus backfill"),
-            "{warning:?}"
-        );
+        assert!(names("`relaybus backfill"), "{warning:?}");
     }
     let need = api.admin().needs().await.unwrap().remove(0);
     assert_eq!(need.kind, NeedKind::Missed);
-    assert!(need.detail.contains("`durable_subscriptions`"), "{need:?}");
+    assert!(
+        need.detail.contains("`durable_subscriptions(false)`"),
+        "{need:?}"
+    );
     assert!(
         need.command.starts_with("relaybus backfill h --since"),
         "{need:?}"
@@ -57,7 +57,7 @@ async fn missed_events_are_logged_and_reported_to_operators_until_a_backfill() {
 
     worker.stop().await.unwrap();
     let (handler, handled) = recording("h", &[PLACED]);
-    let _worker = started(service.durable().handler(handler)).await;
+    let _worker = started(service.builder().handler(handler)).await;
     pass(secs(15)).await;
     assert_eq!(
         problems(&api).await,
@@ -80,9 +80,15 @@ async fn events_missed_before_subscribing_are_reported_despite_many_newer_events
             .unwrap();
         pass(secs(1)).await;
     };
+    // A handler that has run before adopts nothing.
+    started(service.plain().handler(recording("h", &[PLACED]).0))
+        .await
+        .stop()
+        .await
+        .unwrap();
     publish(300).await;
     let (handler, handled) = recording("h", &[PLACED]);
-    let _worker = started(service.durable().handler(handler)).await;
+    let _worker = started(service.builder().handler(handler)).await;
     pass(secs(1)).await;
     publish(300).await;
     pass(secs(30)).await;
@@ -100,7 +106,7 @@ async fn an_old_worker_stores_received_events_that_only_a_newer_worker_handles()
     let old = started(service.builder().handler(recording("h", &[PLACED]).0)).await;
     let (handler, handled) = recording("h", &[PLACED, SHIPPED]);
     let new = service
-        .builder()
+        .plain()
         .transport(Broker::new("kafka").shared())
         .receive_from("kafka", ["orders"]);
     let new = started(new.handler(handler)).await;

@@ -167,7 +167,6 @@ impl<'r> Services<'r> {
         let mut bus = RelayBus::builder(database.open().await)
             .source(format!("{part:?}"))
             .version(format!("{version:?}"))
-            .durable_subscriptions(true)
             .dispatcher(DispatcherOptions::default().poll_interval(self.tick))
             .provide(journal.clone());
         if let Some(clock) = self.clock {
