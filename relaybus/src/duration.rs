@@ -112,6 +112,22 @@ pub(crate) mod seconds {
     }
 }
 
+/// Formats a duration in the syntax of [`parse_duration`](crate::clock::parse_duration).
+pub(crate) fn in_one_unit(span: Duration) -> String {
+    let millis = span.as_millis();
+    let mut units = [
+        (86_400_000, "d"),
+        (3_600_000, "h"),
+        (60_000, "m"),
+        (1_000, "s"),
+    ]
+    .into_iter();
+    let (size, unit) = units
+        .find(|(size, _)| millis.is_multiple_of(*size))
+        .unwrap_or((1, "ms"));
+    format!("{}{unit}", millis / size)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

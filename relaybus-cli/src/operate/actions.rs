@@ -84,6 +84,14 @@ pub(super) async fn run(
             let session = deed.on.session;
             (Action::EndSession { session }, deed.consent, deed.reason)
         }
+        ActionCommand::ClearRetention(deed) => {
+            let setting = deed.on.setting;
+            (
+                Action::ClearRetention { setting },
+                deed.consent,
+                deed.reason,
+            )
+        }
         ActionCommand::Purge(deed) => {
             let (completed, dead) = (deed.on.completed, deed.on.dead);
             (Action::Purge { completed, dead }, deed.consent, deed.reason)

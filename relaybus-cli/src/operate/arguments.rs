@@ -286,6 +286,12 @@ pub(crate) struct TimerName {
     pub(super) name: String,
 }
 
+#[derive(Args)]
+pub(crate) struct RetentionSetting {
+    /// The setting as `relaybus status` lists it, such as `completed=30d`.
+    pub(super) setting: String,
+}
+
 #[derive(Subcommand)]
 pub(crate) enum ActionCommand {
     /// Run a handler's scheduled retries now, or one retry or delayed delivery.
@@ -317,6 +323,8 @@ pub(crate) enum ActionCommand {
     EndSession(Deed<Session>),
     /// Delete old completed events or old dead letters permanently.
     Purge(Deed<Ages>),
+    /// Remove a recorded retention setting that no service needs any more.
+    ClearRetention(Deed<RetentionSetting>),
 }
 
 #[derive(Args)]

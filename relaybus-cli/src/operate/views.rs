@@ -122,6 +122,21 @@ pub(super) fn status(overview: &Overview, width: usize) -> Text {
             "  and {more} more: `relaybus handlers <id>` lists those of one handler"
         )));
     }
+    if !overview.retention.is_empty() {
+        text.heading("RETENTION");
+    }
+    for record in &overview.retention {
+        let age = rough_span(overview.read_at.since(record.renewed_at));
+        let effect = if record.applies {
+            "applies"
+        } else {
+            "does not apply"
+        };
+        text.line(format!(
+            "  {} {effect}, renewed by {} {age} ago",
+            record.setting, record.service
+        ));
+    }
     text.line("").line(totals(overview));
     let troubled = overview
         .handlers

@@ -22,6 +22,7 @@ mod managed;
 mod rate_limits;
 mod recurring;
 mod releases;
+mod retention;
 mod subscriptions;
 mod suggestions;
 mod terminal;

@@ -244,6 +244,9 @@ impl Admin {
             Action::CancelTimer { name } => {
                 self.cancel_timer(progress, &name).await.map(|()| NOTHING)?
             }
+            Action::ClearRetention { setting } => {
+                self.clear_retention(&setting).await.map(|()| NOTHING)?
+            }
             Action::Backfill { handler, since } => {
                 return self.next_backfill_change(progress, &handler, since).await;
             }

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use super::filters::{Filter, Retries, filter_of, has_message};
 use super::words::shell_word;
 use crate::clock::Timestamp;
-use crate::duration::seconds;
+use crate::duration::{in_one_unit, seconds};
 use crate::event::{EventId, EventType, OrderingKey};
 use crate::handler_id::HandlerId;
 use crate::store::operate::{DeadRange, Delivery, ErrorId, PauseTarget, StoredEvent};
@@ -128,6 +128,11 @@ pub enum Action {
         /// The timer's name.
         name: String,
     },
+    /// Removes a recorded retention setting, so that it no longer applies to the store.
+    ClearRetention {
+        /// The setting, as in [`RetentionRecord::setting`](super::RetentionRecord::setting).
+        setting: String,
+    },
 }
 
 impl Action {
@@ -179,7 +184,10 @@ impl Action {
             Self::Pause(target) | Self::Resume(target) => vec![&target.handler],
             Self::HandOver { from, to } => vec![from, to],
             Self::Unsubscribe { handler, .. } | Self::Backfill { handler, .. } => vec![handler],
-            Self::EndSession { .. } | Self::Purge { .. } | Self::CancelTimer { .. } => Vec::new(),
+            Self::EndSession { .. }
+            | Self::Purge { .. }
+            | Self::CancelTimer { .. }
+            | Self::ClearRetention { .. } => Vec::new(),
         }
     }
 
@@ -220,6 +228,7 @@ impl Action {
             Self::Unsubscribe { .. } => "Unsubscribe",
             Self::Backfill { .. } => "Backfill",
             Self::CancelTimer { .. } => "Cancel timer",
+            Self::ClearRetention { .. } => "Clear retention",
         }
     }
 
@@ -255,6 +264,7 @@ impl Action {
                 .argument(&target.handler)
                 .option("key", target.key.as_ref()),
             Self::HandOver { from, to } => command.argument(from).argument(to),
+            Self::ClearRetention { setting } => command.argument(setting),
             Self::EndSession { session } => command.argument(session),
             Self::Purge { completed, dead } => command
                 .option("completed", written(completed))
@@ -280,22 +290,6 @@ impl Action {
 /// To confirm deleting more than 100 deliveries, the operator must type their count instead of `y`.
 pub(super) fn to_type(deletes: u64) -> Option<u64> {
     (deletes > 100).then_some(deletes)
-}
-
-/// Formats a duration in the syntax of [`parse_duration`](crate::clock::parse_duration).
-fn in_one_unit(span: Duration) -> String {
-    let millis = span.as_millis();
-    let mut units = [
-        (86_400_000, "d"),
-        (3_600_000, "h"),
-        (60_000, "m"),
-        (1_000, "s"),
-    ]
-    .into_iter();
-    let (size, unit) = units
-        .find(|(size, _)| millis.is_multiple_of(*size))
-        .unwrap_or((1, "ms"));
-    format!("{}{unit}", millis / size)
 }
 
 /// A `relaybus` CLI command, quoted for a shell.

@@ -12,6 +12,7 @@ use super::figures::Figures;
 use super::handle::{Admin, answers};
 use super::handlers::{HandlerState, HandlerView, RetryCounts, Scene};
 use super::problems::Need;
+use super::retention::RetentionRecord;
 use super::words::counted;
 use super::workers::{Worker, WorkerState};
 use crate::clock::Timestamp;
@@ -47,6 +48,9 @@ pub struct Overview {
     /// The schedules, as returned by [`Admin::recurring`].
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub recurring: Vec<RecurringSchedule>,
+    /// The retention settings that buses have recorded.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub retention: Vec<RetentionRecord>,
     /// The metrics for the last hour. This field is not serialized, because it is many times larger than the
     /// rest of the overview.
     #[serde(skip)]
@@ -128,6 +132,7 @@ impl Admin {
         let dead_groups = answers(glances.collect()).await?.concat();
         let needs = self.needs_in(&scene, &handlers, &dead_groups).await?;
         let recurring: Vec<RecurringSchedule> = self.recurring_at(scene.now).await?;
+        let retention = self.retention_at(scene.now).await?;
         let alive = scene
             .workers
             .iter()
@@ -160,6 +165,7 @@ impl Admin {
             handlers,
             workers: scene.workers,
             recurring,
+            retention,
             figures: scene.figures,
             dead_groups,
         })

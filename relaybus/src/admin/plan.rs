@@ -165,6 +165,9 @@ impl Admin {
                 };
                 self.plan_unsubscribe(&mut plan, retired).await?;
             }
+            Action::ClearRetention { setting } => {
+                self.plan_clear_retention(&mut plan, setting).await?;
+            }
             Action::CancelTimer { name } => self.plan_cancel_timer(&mut plan, name)?,
             Action::Backfill { handler, since } => {
                 self.plan_backfill(&mut plan, handler, *since).await?

@@ -202,6 +202,7 @@ impl Progress {
         };
         let count: u64 = match self.action {
             Action::CancelTimer { .. } => self.selected,
+            Action::ClearRetention { .. } => self.planned,
             _ => record.count.saturating_sub(self.uncounted),
         };
         ActionRecord {
@@ -247,6 +248,7 @@ impl Progress {
                 "The cancel has begun".to_owned()
             }
             Action::CancelTimer { .. } => "No timer with this name was pending".to_owned(),
+            Action::ClearRetention { .. } => "The record is cleared".to_owned(),
             _ if record.count == 0 => "Nothing changed".to_owned(),
             Action::Requeue { .. } => format!("{count} requeued"),
             Action::Discard { .. } => format!("{count} discarded"),

@@ -11,8 +11,9 @@ use tokio::sync::Mutex;
 
 use super::reporter::{Reporter, current_reading};
 use super::{subscribing, supervise};
+use crate::clock::Timestamp;
 use crate::dispatch::Shared;
-use crate::engine::{DEFAULT_PURGE_BATCH, Engine};
+use crate::engine::{DEFAULT_PURGE_BATCH, Engine, RENEWAL_INTERVAL, Retention};
 use crate::error::Result;
 use crate::escaped::Escaped;
 use crate::observe::{BacklogRead, Interest, LongestAttempt, Stage, WorkerChecked};
@@ -28,25 +29,32 @@ const TRANSACTION_PROBE_INTERVAL: Duration = Duration::from_secs(3);
 /// How often the payloads of finished events are erased.
 const ERASE_INTERVAL: Duration = Duration::from_secs(60);
 
-pub(super) fn start(engine: &Arc<Engine>, dispatchers: &Arc<Shared>) -> Vec<AbortOnDrop> {
+/// `first_purge` is the time until the first purge.
+pub(super) fn start(
+    engine: &Arc<Engine>,
+    dispatchers: &Arc<Shared>,
+    first_purge: Duration,
+) -> Vec<AbortOnDrop> {
     let mut tasks = subscribing::start(engine);
-    let retention = &engine.options.retention;
-    if engine.erases_payloads() {
-        tasks.push(supervise::spawn(
-            engine,
-            "payload erasing task",
-            Stage::Purge,
-            erase_regularly,
-        ));
-    }
-    if retention.completed.is_some() || retention.dead.is_some() || engine.erases_payloads() {
-        tasks.push(supervise::spawn(
-            engine,
-            "retention cleanup task",
-            Stage::Purge,
-            purge_regularly,
-        ));
-    }
+    tasks.push(supervise::spawn(
+        engine,
+        "payload erasing task",
+        Stage::Purge,
+        erase_regularly,
+    ));
+    let first_purge = engine.clock.monotonic().saturating_add(first_purge);
+    tasks.push(supervise::spawn(
+        engine,
+        "retention cleanup task",
+        Stage::Purge,
+        move |engine| purge_regularly(engine, first_purge),
+    ));
+    tasks.push(supervise::spawn(
+        engine,
+        "retention renewal task",
+        Stage::Purge,
+        renew_regularly,
+    ));
     tasks.push(supervise::spawn(
         engine,
         "store probe task",
@@ -110,12 +118,32 @@ impl Reporting {
     }
 }
 
-async fn purge_regularly(engine: Arc<Engine>) {
+/// `first` is the monotonic time of the first purge.
+async fn purge_regularly(engine: Arc<Engine>, first: Duration) {
+    let mut wait = first.saturating_sub(engine.clock.monotonic());
     loop {
-        engine.clock.sleep(engine.options.retention.interval).await;
-        if let Err(error) = engine.purge_expired().await {
+        engine.clock.sleep(wait).await;
+        wait = engine.options.retention.interval;
+        if let Err(error) = purge_if_needed(&engine).await {
             engine.observers.failure(Stage::Purge, &error);
         }
+    }
+}
+
+async fn purge_if_needed(engine: &Engine) -> Result {
+    let now = engine.asked_now().await?;
+    let retention = engine.agreed_retention(now).await?;
+    if !retention.keeps_everything() {
+        engine.purge(retention, now).await?;
+    }
+    Ok(())
+}
+
+/// A separate task, because a purge can take long, and its interval can be longer than a record stays renewed.
+async fn renew_regularly(engine: Arc<Engine>) {
+    loop {
+        engine.renew_retention().await;
+        engine.clock.sleep(RENEWAL_INTERVAL).await;
     }
 }
 
@@ -248,13 +276,14 @@ impl Engine {
     /// Deletes what is past its retention, in small store calls.
     pub(crate) async fn purge_expired(&self) -> Result<Purged> {
         let now = self.asked_now().await?;
+        self.renew_retention().await;
+        self.purge(self.agreed_retention(now).await?, now).await
+    }
+
+    async fn purge(&self, retention: Retention, now: Timestamp) -> Result<Purged> {
         let mut request = PurgeRequest::new(DEFAULT_PURGE_BATCH);
-        request.completed_before = self
-            .options
-            .retention
-            .completed
-            .map(|after| now.before(after));
-        request.dead_before = self.options.retention.dead.map(|after| now.before(after));
+        request.completed_before = retention.completed_before(now);
+        request.dead_before = retention.dead_before(now);
         let mut total = Purged::default();
         loop {
             let purged = self.store.purge(&request).await?;
@@ -265,9 +294,10 @@ impl Engine {
                 break;
             }
         }
-        if self.erases_payloads() {
-            self.erase_all().await?;
+        if retention.erases() {
+            self.erase_all(retention).await?;
         }
+        self.record_purge(now).await;
         if let Some(store) = self.store.operate() {
             crate::reports::purge(store, now).await;
         }

@@ -127,6 +127,7 @@ impl<S: EventStore> RelayBusBuilder<S> {
             tracer: self.tracer,
             sealer: self.sealer,
             finished_events: Default::default(),
+            retention: Default::default(),
             middleware: self.middleware,
             dispatchers: dispatchers.clone(),
             wake_dispatchers: Arc::new(move || dispatchers.wake()),

@@ -380,7 +380,8 @@ impl<S: EventStore> RelayBusBuilder<S> {
         self
     }
 
-    /// Sets how long completed events and dead letters are kept.
+    /// Sets how long completed events and dead letters are kept. The setting applies to every bus of the store, unless
+    /// another bus has set a longer one.
     pub fn retention(mut self, retention: RetentionOptions) -> Self {
         self.options.retention = retention;
         self

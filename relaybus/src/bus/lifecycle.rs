@@ -270,6 +270,9 @@ impl Lifecycle {
     /// Subscribes the handlers before a manual run, unless `start` is responsible for that.
     pub(super) async fn prepare_manual_run(&self) -> Result<()> {
         let is_idle: bool = matches!(*self.lock(), State::Idle);
+        if is_idle {
+            Box::pin(self.engine.renew_retention()).await;
+        }
         match &self.manual {
             Some(manual) if is_idle || !subscribing::subscribes_at_start(&self.engine) => {
                 Box::pin(manual.subscribe(&self.engine)).await
@@ -293,6 +296,7 @@ impl Lifecycle {
         engine.asked_now().await?;
         engine.reload_subscriptions().await?;
         self.warn().await?;
+        let first_purge = Box::pin(engine.announce_retention()).await;
         if let Some(store) = engine.store.subscription_store() {
             let handlers = Vec::from_iter(engine.handlers.by_id.keys().cloned());
             // The first publish or session repeats this, and reports the error.
@@ -330,7 +334,7 @@ impl Lifecycle {
             let start = |one| Dispatcher::start(engine, self.states(), &self.dispatchers, one);
             dispatchers.extend(Assignment::of_a_bus(engine).map(start));
         }
-        tasks.extend(background::start(engine, &self.dispatchers));
+        tasks.extend(background::start(engine, &self.dispatchers, first_purge));
         if engine.store.capabilities().timers {
             let timers: Arc<Timers> = self.timers.clone();
             tasks.push(super::supervise::spawn(

@@ -413,7 +413,7 @@ impl<S: EventStore> RelayBus<S> {
 
     /// Deletes events and dead letters whose retention period has passed, and erases the payloads that
     /// [`RetentionOptions::payloads`] does not keep. It then merges and removes the workers' old reports, if it can
-    /// write them. A running bus also does all this periodically.
+    /// write them. It obeys the retention that other buses have recorded. A running bus also does all this periodically.
     ///
     /// # Errors
     /// Returns the store's error.

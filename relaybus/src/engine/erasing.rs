@@ -8,7 +8,7 @@ use std::sync::{Mutex, PoisonError};
 
 use tokio::sync::Notify;
 
-use super::{Engine, RetainPayloads};
+use super::{Engine, Retention};
 use crate::error::Result;
 use crate::event::EventId;
 use crate::store::{EraseRequest, EventStore};
@@ -49,10 +49,6 @@ impl FinishedEvents {
 }
 
 impl Engine {
-    pub(crate) fn erases_payloads(&self) -> bool {
-        self.options.retention.payloads != RetainPayloads::All
-    }
-
     /// Records that a delivery of the event has completed or has been dead-lettered.
     pub(crate) fn delivery_finished(&self, event: &EventId) {
         if self.erases_payloads() {
@@ -62,15 +58,23 @@ impl Engine {
 
     /// Erases the collected events.
     pub(crate) async fn erase_finished(&self) -> Result {
-        self.erase(&self.finished_events.take()).await
+        let events = self.finished_events.take();
+        if events.is_empty() {
+            return Ok(());
+        }
+        let retention = self.agreed_retention(self.now()).await?;
+        if !retention.erases() {
+            return Ok(());
+        }
+        self.erase(&events, retention).await
     }
 
     /// Erases every finished event in the store.
-    pub(crate) async fn erase_all(&self) -> Result {
+    pub(crate) async fn erase_all(&self, retention: Retention) -> Result {
         let mut after: Option<String> = None;
         loop {
             let page = self.store.unerased_events(after.as_deref()).await?;
-            self.erase(&page.items).await?;
+            self.erase(&page.items, retention).await?;
             after = page.next;
             if after.is_none() {
                 return Ok(());
@@ -78,10 +82,10 @@ impl Engine {
         }
     }
 
-    async fn erase(&self, events: &[EventId]) -> Result {
+    async fn erase(&self, events: &[EventId], retention: Retention) -> Result {
         for events in events.chunks(CALL) {
             let mut request = EraseRequest::new(events);
-            request.keeps_dead = self.options.retention.payloads != RetainPayloads::None;
+            request.keeps_dead = !retention.erases_dead();
             self.store.erase_payloads(&request).await?;
         }
         Ok(())

@@ -18,6 +18,8 @@ mod other_workers;
 mod payload_keys;
 mod registration;
 mod repeated_warning;
+mod retention;
+mod retention_records;
 mod sealing;
 mod store_answers;
 mod store_time;
@@ -44,6 +46,7 @@ pub use options::{
 };
 pub(crate) use payload_keys::MAX_WARNED_TYPES;
 pub(crate) use registration::{Given, Surroundings, assemble};
+pub(crate) use retention::{RENEWAL_INTERVAL, Records, Retention};
 pub(crate) use store_answers::StoreAnswers;
 pub(crate) use store_time::StoreTime;
 pub(crate) use subscribers::{Known, Origin};
@@ -71,6 +74,7 @@ use crate::trace::Tracer;
 use crate::transport::Transport;
 use after_commit::CommitPolls;
 use erasing::FinishedEvents;
+use retention::RetentionState;
 use subscribers::Subscribers;
 use transaction_health::TransactionHealth;
 
@@ -94,6 +98,7 @@ pub(crate) struct Engine {
     pub(crate) tracer: Option<Arc<dyn Tracer>>,
     pub(crate) sealer: Option<Box<dyn Sealer>>,
     pub(crate) finished_events: FinishedEvents,
+    pub(crate) retention: RetentionState,
     pub(crate) middleware: Option<Middleware>,
     /// Wakes the dispatchers of the running bus.
     pub(crate) dispatchers: Watchers,

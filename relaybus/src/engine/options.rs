@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use super::retention::Setting;
 use crate::duration::IntoDuration;
 
 /// The default service name that is recorded on published events.
@@ -322,23 +323,27 @@ pub enum RetainPayloads {
 }
 
 /// How long the store keeps completed events and dead letters before the bus deletes them.
+///
+/// The store records each option that a bus sets, and the longest recorded value applies to all buses. See
+/// [Retention](crate::docs::production#retention).
 #[doc(alias("cleanup", "ttl"))]
 #[derive(Clone, Debug)]
 pub struct RetentionOptions {
-    pub(crate) completed: Option<Duration>,
-    pub(crate) dead: Option<Duration>,
+    /// `None` leaves an option to the store's records. `Duration::MAX` means forever.
+    completed: Option<Duration>,
+    dead: Option<Duration>,
     pub(crate) interval: Duration,
-    pub(crate) payloads: RetainPayloads,
+    pub(super) payloads: Option<RetainPayloads>,
     faults: Vec<String>,
 }
 
 impl Default for RetentionOptions {
     fn default() -> Self {
         Self {
-            completed: Some(DEFAULT_RETENTION),
+            completed: None,
             dead: None,
             interval: DEFAULT_RETENTION_INTERVAL,
-            payloads: RetainPayloads::All,
+            payloads: None,
             faults: Vec::new(),
         }
     }
@@ -360,7 +365,7 @@ impl RetentionOptions {
     /// Keeps completed events forever.
     #[must_use]
     pub fn keep_completed(mut self) -> Self {
-        self.completed = None;
+        self.completed = Some(Duration::MAX);
         self
     }
 
@@ -379,7 +384,7 @@ impl RetentionOptions {
     #[doc(alias("erase", "redact"))]
     #[must_use]
     pub fn payloads(mut self, keep: RetainPayloads) -> Self {
-        self.payloads = keep;
+        self.payloads = Some(keep);
         self
     }
 
@@ -390,6 +395,16 @@ impl RetentionOptions {
             .duration("interval", interval)
             .unwrap_or(DEFAULT_RETENTION_INTERVAL);
         self
+    }
+
+    /// The options that were set explicitly.
+    pub(super) fn settings(&self) -> impl Iterator<Item = Setting> {
+        let settings = [
+            self.completed.map(Setting::Completed),
+            self.dead.map(Setting::Dead),
+            self.payloads.map(Setting::Payloads),
+        ];
+        settings.into_iter().flatten()
     }
 
     fn duration(&mut self, option: &str, value: impl IntoDuration) -> Option<Duration> {

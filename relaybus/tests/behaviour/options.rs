@@ -539,6 +539,37 @@ async fn purges_use_the_configured_retention_and_can_be_disabled() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn restarts_neither_postpone_nor_repeat_a_purge() {
+    let store = Probe::new(MemoryStore::new());
+    let clock = relaybus::clock::VirtualClock::starting_at(start_time());
+    let mut purges = Vec::new();
+    for _ in 0..6 {
+        let bus = builder(store.clone()).clock(clock).build().unwrap();
+        bus.start().await.unwrap();
+        pass(secs(25 * 60)).await;
+        bus.stop().await.unwrap();
+        purges.push(store.purges().count());
+    }
+    assert_eq!(purges, [0, 0, 1, 1, 2, 2]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_running_bus_renews_its_retention_although_it_purges_rarely() {
+    let store = Probe::new(MemoryStore::new());
+    let retention = RetentionOptions::default().completed("1d").interval("30d");
+    let setter = builder(store.clone()).retention(retention).build().unwrap();
+    let other = builder(store.clone()).build().unwrap();
+    setter.start().await.unwrap();
+    other.start().await.unwrap();
+    store.purges().until(1).await;
+    pass(secs(9 * 3600 + 1)).await;
+    assert_eq!(
+        store.purges().all()[9].completed_before,
+        Some(start_time().after(secs(10 * 3600)).before(secs(86_400)))
+    );
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_failed_cleanup_is_retried_at_the_next_scheduled_time() {
     let store = Probe::new(MemoryStore::new());
     store.once("purge", Fault::Fail);

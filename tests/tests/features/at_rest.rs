@@ -2,6 +2,7 @@
 
 use std::sync::{Arc, Mutex};
 
+use relaybus::admin::{Action, Actor};
 use relaybus::bus::{RetainPayloads, RetentionOptions};
 use relaybus::seal::Sealer;
 use relaybus::store::{AnyStore, ERASED_PAYLOAD, EventQuery, EventStore};
@@ -117,6 +118,12 @@ pub(crate) async fn payloads_are_stored_encrypted_and_later_erased(database: &Te
     );
     assert!(publish(&second, "a", "secret 2").await.is_known());
 
+    second.purge_expired().await.unwrap();
+    assert_eq!(erased().await, 2, "the first bus keeps dead letters");
+    let (admin, setting) = (second.admin(), "payloads=dead".to_owned());
+    let plan = admin.plan(Action::ClearRetention { setting }).await;
+    let actor = Actor::new("maria");
+    admin.act(plan.unwrap(), &actor, "").await.unwrap();
     second.purge_expired().await.unwrap();
     assert_eq!(
         erased().await,

@@ -19,6 +19,7 @@ mod old_reports;
 mod poison;
 mod processes;
 mod recurring;
+mod retention;
 mod scheduling;
 mod simulated;
 mod stopped_bus;
@@ -68,6 +69,9 @@ macro_rules! on {
             old_reports::every_purge_removes_old_reports_and_keeps_the_totals
             recurring::a_recurring_event_that_was_due_during_an_outage_runs_once
             recurring::recurring_events_continue_after_the_clock_was_a_year_ahead
+            retention::no_bus_purges_what_another_keeps_until_its_record_is_cleared
+            retention::only_a_renewed_record_shortens_the_default_retention
+            retention::a_brief_process_purges_when_a_purge_is_overdue
             stopped_bus::a_stopped_bus_drops_its_state
             timers::a_timer_is_never_both_cancelled_and_fired
             simulated::the_simulation_reports_each_buggy_handler_and_accepts_its_fixed_version

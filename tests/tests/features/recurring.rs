@@ -13,10 +13,10 @@ use relaybus_tests::deployment::{Opened, closed, opened};
 
 use crate::checks::until;
 
-const DAY: Duration = Duration::from_secs(86_400);
+pub(crate) const DAY: Duration = Duration::from_secs(86_400);
 
 /// A store whose `server_time` returns a fixed time.
-struct AtTime(AnyStore, Timestamp);
+pub(crate) struct AtTime(AnyStore, Timestamp);
 
 impl EventStore for AtTime {
     type Family = AnyFamily;
@@ -37,7 +37,7 @@ fn schedule(expression: &str) -> Recurring {
 }
 
 /// Sets the store up and returns its time.
-async fn prepare(database: &TestDatabase) -> Timestamp {
+pub(crate) async fn prepare(database: &TestDatabase) -> Timestamp {
     let store: AnyStore = database.open().await;
     store.setup().await.unwrap();
     RelayBus::builder(store)
@@ -49,7 +49,7 @@ async fn prepare(database: &TestDatabase) -> Timestamp {
         .unwrap()
 }
 
-async fn at_time(database: &TestDatabase, time: Timestamp) -> RelayBusBuilder<AtTime> {
+pub(crate) async fn at_time(database: &TestDatabase, time: Timestamp) -> RelayBusBuilder<AtTime> {
     RelayBus::builder(AtTime(database.open().await, time))
 }
 

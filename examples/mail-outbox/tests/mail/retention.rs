@@ -69,14 +69,15 @@ fn by_default_only_a_failed_job_keeps_its_data() {
     on_both_stores(async |rig| {
         let server = Scripted::start(Reply::Accept);
         server.reply_to("bad", Reply::Reject("550 no such user"));
-        let mut bad = String::new();
+        let mut failed = Vec::new();
+        // Shortest first, because the store keeps applying a longer setting.
         for (number, flags, expected) in [
-            (1, "", [false, true]),
-            (2, "--retain-data all", [true, true]),
-            (3, "--retain-data none", [false, false]),
+            (1, "--retain-data none", [false, false]),
+            (2, "", [false, true]),
+            (3, "--retain-data all", [true, true]),
         ] {
             let good: String = rig.enqueue(job(&format!("good{number}"))).await;
-            bad = rig.enqueue(job(&format!("bad{number}"))).await;
+            let bad = rig.enqueue(job(&format!("bad{number}"))).await;
             let worker = rig.worker(&server.url(), flags).await;
             worker.bus().start().await.unwrap();
             rig.wait_for(&good, JobState::Completed).await;
@@ -87,8 +88,9 @@ fn by_default_only_a_failed_job_keeps_its_data() {
                 expected,
                 "`{flags}`"
             );
+            failed.push(bad);
         }
-        let error: String = rig.cli_error(&["retry", &bad]);
+        let error: String = rig.cli_error(&["retry", &failed[0]]);
         assert!(
             error.contains("was erased: enqueue the mail with a new key"),
             "{error}"

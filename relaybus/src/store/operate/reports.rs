@@ -23,6 +23,8 @@ pub enum ReportKind {
     Hour = 7,
     /// The state of a recurring event's schedule. The report's time is always [`Timestamp::EPOCH`].
     Recurring = 8,
+    /// A retention setting of a bus, or the time of the last purge. The report's time is always [`Timestamp::EPOCH`].
+    Retention = 9,
 }
 
 /// A status or metrics record that a worker saves in the store. The combination of kind, time and name is unique.

@@ -1,0 +1,179 @@
+//! The retention that all buses of a store agree on.
+//!
+//! Each bus records its explicit settings among the store's reports, one record per option and value, and renews them
+//! while it runs. The report without a name holds the time of the last purge.
+//!
+//! **A purge deletes nothing that a record keeps, if the record was stored before the purge began.** Every purge and
+//! every erasure therefore reads the records first, and fails if it cannot.
+//!
+//! - Buses write the same record only if they have the same setting, so no write replaces another bus's setting.
+//! - A bus includes its own settings even if it could not record them.
+//! - The first `start` counts as a purge, which gives the other buses one interval to record their settings.
+
+use std::sync::Mutex;
+use std::sync::atomic::AtomicBool;
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+
+use super::options::{DEFAULT_RETENTION, RetainPayloads};
+use crate::clock::Timestamp;
+use crate::duration::in_one_unit;
+use crate::error::Result;
+use crate::reports::{ALWAYS, HOUR};
+use crate::store::MAX_PAGE;
+use crate::store::operate::{AdminStore, ReportKind};
+
+/// How often a running bus renews its records.
+pub(crate) const RENEWAL_INTERVAL: Duration = HOUR;
+/// A record can shorten the default only for this long after its last renewal.
+const RENEWED_FOR: Duration = HOUR.saturating_mul(3);
+/// The name of the report that holds the time of the last purge.
+pub(super) const LAST_PURGE: &str = "";
+
+/// The explicit value of one retention option. `Duration::MAX` means forever.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(crate) enum Setting {
+    Completed(Duration),
+    Dead(Duration),
+    Payloads(#[serde(with = "StoredPayloads")] RetainPayloads),
+}
+
+#[derive(Serialize, Deserialize)]
+#[serde(remote = "RetainPayloads", rename_all = "camelCase")]
+enum StoredPayloads {
+    All,
+    Dead,
+    None,
+}
+
+impl Setting {
+    /// The name of its record, such as `completed=30d`.
+    pub(crate) fn name(self) -> String {
+        match self {
+            Self::Completed(Duration::MAX) => "completed=forever".to_owned(),
+            Self::Dead(Duration::MAX) => "dead=forever".to_owned(),
+            Self::Completed(period) => format!("completed={}", in_one_unit(period)),
+            Self::Dead(period) => format!("dead={}", in_one_unit(period)),
+            Self::Payloads(keep) => format!("payloads={keep:?}").to_lowercase(),
+        }
+    }
+
+    fn is_same_option(self, other: Self) -> bool {
+        std::mem::discriminant(&self) == std::mem::discriminant(&other)
+    }
+
+    /// Orders the values of one option by how much they keep.
+    fn length(self) -> Duration {
+        match self {
+            Self::Completed(period) | Self::Dead(period) => period,
+            Self::Payloads(RetainPayloads::None) => Duration::ZERO,
+            Self::Payloads(RetainPayloads::Dead) => Duration::from_secs(1),
+            Self::Payloads(RetainPayloads::All) => Duration::MAX,
+        }
+    }
+}
+
+/// A setting, and the bus that recorded it last.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct Record {
+    pub(crate) setting: Setting,
+    pub(crate) service: String,
+    pub(crate) renewed_at: Timestamp,
+}
+
+/// The retention records of a store.
+#[derive(Debug, Default)]
+pub(crate) struct Records {
+    pub(crate) all: Vec<Record>,
+    pub(super) last_purge: Option<Timestamp>,
+}
+
+impl Records {
+    pub(crate) async fn read(store: &dyn AdminStore) -> Result<Self> {
+        let mut records = Self::default();
+        for one in (store.reports(ReportKind::Retention, ALWAYS, MAX_PAGE)).await? {
+            if one.name == LAST_PURGE {
+                records.last_purge = serde_json::from_str(&one.body).ok();
+            } else {
+                records.all.extend(serde_json::from_str(&one.body).ok());
+            }
+        }
+        Ok(records)
+    }
+
+    /// The longest value of each option. The default competes too, unless a renewed record has that option.
+    pub(crate) fn agreed(&self, now: Timestamp) -> Retention {
+        let defaults = [
+            Setting::Completed(DEFAULT_RETENTION),
+            Setting::Dead(Duration::MAX),
+            Setting::Payloads(RetainPayloads::All),
+        ];
+        Retention(defaults.map(|default| {
+            let records = (self.all.iter()).filter(|one| one.setting.is_same_option(default));
+            let is_renewed =
+                (records.clone()).any(|one| is_within(RENEWED_FOR, one.renewed_at, now));
+            let settings = records.map(|one| one.setting);
+            settings
+                .chain((!is_renewed).then_some(default))
+                .max_by_key(|setting| setting.length())
+                .unwrap_or(default)
+        }))
+    }
+}
+
+/// Also false if `at` is far in the future, because a clock was wrong.
+pub(super) fn is_within(period: Duration, at: Timestamp, now: Timestamp) -> bool {
+    now.since(at).max(at.since(now)) < period
+}
+
+/// The values that apply to the store: completed events, dead letters and payloads.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Retention([Setting; 3]);
+
+impl Retention {
+    pub(crate) fn completed_before(self, now: Timestamp) -> Option<Timestamp> {
+        expired_before(self.0[0], now)
+    }
+
+    pub(crate) fn dead_before(self, now: Timestamp) -> Option<Timestamp> {
+        expired_before(self.0[1], now)
+    }
+
+    pub(crate) fn erases(self) -> bool {
+        !self.includes(Setting::Payloads(RetainPayloads::All))
+    }
+
+    pub(crate) fn erases_dead(self) -> bool {
+        self.includes(Setting::Payloads(RetainPayloads::None))
+    }
+
+    pub(crate) fn keeps_everything(self) -> bool {
+        self.0.iter().all(|one| one.length() == Duration::MAX)
+    }
+
+    pub(crate) fn includes(self, setting: Setting) -> bool {
+        self.0.contains(&setting)
+    }
+
+    /// The value that applies to the option of `setting`.
+    pub(crate) fn instead_of(self, setting: Setting) -> Setting {
+        let mut values = self.0.into_iter();
+        (values.find(|one| one.is_same_option(setting))).unwrap_or(setting)
+    }
+}
+
+fn expired_before(setting: Setting, now: Timestamp) -> Option<Timestamp> {
+    (setting.length() != Duration::MAX).then(|| now.before(setting.length()))
+}
+
+/// What a bus remembers of the records.
+#[derive(Debug, Default)]
+pub(crate) struct RetentionState {
+    /// Whether the records asked for erasing when this bus last read them.
+    pub(super) erases: AtomicBool,
+    /// When this bus last renewed its records, in monotonic time.
+    pub(super) renewed_at: Mutex<Option<Duration>>,
+}
