@@ -310,10 +310,10 @@ fn place(options: &Options) -> Result<Place> {
     let builder = match address.split_once("://").map(|(scheme, _)| scheme) {
         #[cfg(feature = "postgres")]
         Some("postgres" | "postgresql") => {
-            let mut builder = relaybus_stores::PostgresStore::builder(address);
-            if let Some(schema) = &options.schema {
-                builder = builder.schema(schema);
-            }
+            // An operator's `search_path` need not be that of the service.
+            let default = relaybus_stores::postgres::DEFAULT_SCHEMA;
+            let builder = relaybus_stores::PostgresStore::builder(address)
+                .schema(options.schema.as_deref().unwrap_or(default));
             return Ok(Place::Postgres(Box::new(
                 builder
                     .table_prefix(prefix)

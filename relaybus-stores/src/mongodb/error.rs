@@ -216,3 +216,13 @@ pub(super) fn malformed(error: impl Into<relaybus::BoxError>) -> Error {
     let message = "could not encode or decode a document, see the cause";
     Error::store(message, Some(error.into()))
 }
+
+/// Explains a read of the collection `meta` that the user may not make. Returns other errors unchanged.
+pub(super) fn meta_error(meta: &str, error: Error) -> Error {
+    if code_in(&error) != Some(UNAUTHORIZED) {
+        return error;
+    }
+    Error::configuration(format!(
+        "the MongoDB user cannot read `{meta}`, so handlers in other processes would miss its events: grant it `find` on that collection"
+    ))
+}

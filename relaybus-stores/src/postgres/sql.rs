@@ -307,7 +307,9 @@ statements! {
         lock_for_hand_over;
         hand_over;
         record_session;
+        add_setting;
         row_security;
+        exposed_tables;
         lagging_sequences;
         all_lagging_sequences = lagging_sequences + thorough;
         advance_sequence;

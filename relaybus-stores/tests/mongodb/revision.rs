@@ -36,15 +36,32 @@ async fn setup_adds_a_missing_schema_revision() {
     assert_eq!(marker(&store).await, (5, 5));
 }
 
+#[derive(relaybus::Event, serde::Serialize, serde::Deserialize)]
+#[event("note.v1")]
+struct Note {}
+
 #[tokio::test]
-async fn setup_succeeds_without_privileges_on_the_schema_revision_document() {
+async fn a_publisher_must_read_meta_but_needs_no_other_privilege_on_it() {
     let place = Place::new();
     let (store, proxy) = place.proxied().await;
+    let bus = || relaybus::RelayBus::builder(MongoStore::clone(&store)).build();
     proxy.harm(|name, command| {
         (command.get_str(name).ok() == Some("relaybus_meta")).then_some(Fault::Held(13))
     });
-    store.setup().await.unwrap();
-    store.verify().await.unwrap();
+    let never_started = bus().unwrap();
+    let published = never_started.publish_detached(Note {}).await.map(drop);
+    for rejected in [store.setup().await, store.verify().await, published] {
+        let error = rejected.unwrap_err().to_string();
+        assert!(error.contains("grant it `find`"), "{error}");
+    }
+
+    proxy.harm(|name, command| {
+        let is_on_meta = command.get_str(name).ok() == Some("relaybus_meta");
+        (is_on_meta && !matches!(name, "find" | "aggregate")).then_some(Fault::Held(13))
+    });
+    let started = bus().unwrap();
+    started.start().await.unwrap();
+    started.publish_detached(Note {}).await.unwrap();
 
     proxy.heal();
     collection(&store, "relaybus_meta").drop().await.unwrap();

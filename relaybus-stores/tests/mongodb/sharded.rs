@@ -24,11 +24,11 @@ pub fn for_the_contract() -> Option<&'static Sharded> {
 }
 
 #[tokio::test]
-async fn setup_rejects_a_shard_key_on_a_field_that_the_store_updates() {
+async fn setup_rejects_every_shard_key_but_the_id() {
     let cluster = Sharded::start().unwrap();
     for (collection, field, starts) in [
         ("outbox", "_id", true),
-        ("outbox", "k", true),
+        ("outbox", "k", false),
         ("outbox", "l", false),
         ("keys", "n", false),
         ("timers", "d", false),

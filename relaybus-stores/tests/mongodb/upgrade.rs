@@ -12,7 +12,6 @@ use relaybus_stores::mongodb::{MongoOptions, MongoStore};
 use serde::{Deserialize, Serialize};
 
 use crate::kit::{Place, collection, count};
-use crate::log::Warnings;
 
 const THEN: DateTime = DateTime::from_millis(1_700_000_000_000);
 const UUID: &str = "0192f5c4-0000-7000-8000-000000000001";
@@ -229,8 +228,8 @@ async fn concurrent_setups_finish_an_interrupted_migration() {
 }
 
 #[tokio::test]
-async fn setup_warns_about_old_data_that_was_restored_without_indexes() {
-    let (place, warnings) = (Place::new(), Warnings::collect());
+async fn setup_rejects_old_data_that_was_restored_without_indexes() {
+    let place = Place::new();
     let (events, deliveries) = (
         vec![event("e", doc! {})],
         vec![delivery("e", "pending", doc! {})],
@@ -238,22 +237,21 @@ async fn setup_warns_about_old_data_that_was_restored_without_indexes() {
     let store = old(&place, place.options(), events, deliveries).await;
     let restored = collection(&store, "relaybus_deliveries");
     restored.drop_indexes().await.unwrap();
-    store.setup().await.unwrap();
-    assert_eq!(warnings.count("createIndex"), 1);
-    store.verify().await.unwrap();
-    assert_eq!(warnings.count("createIndex"), 2);
+    for rejected in [store.setup().await, store.verify().await] {
+        let error = rejected.unwrap_err().to_string();
+        assert!(error.contains("createIndex"), "{error}");
+    }
 
     let index = IndexModel::builder().keys(doc! { "eventId": 1, "handler": 1 });
     restored.create_index(index.build()).await.unwrap();
     let (bus, runs) = started(&store).await;
     bus.drain().await.unwrap();
     assert_eq!(*runs.lock().unwrap(), ["e 1"]);
-    assert_eq!(warnings.count("createIndex"), 2);
 }
 
 #[tokio::test]
 async fn unrelated_collections_with_the_same_names_are_not_migrated() {
-    let (place, warnings) = (Place::new(), Warnings::collect());
+    let place = Place::new();
     let store = place.store().await;
     for name in ["relaybus_events", "relaybus_deliveries"] {
         collection(&store, name)
@@ -263,5 +261,4 @@ async fn unrelated_collections_with_the_same_names_are_not_migrated() {
     }
     store.setup().await.unwrap();
     assert_eq!(count(&store, "relaybus_outbox").await, 0);
-    assert_eq!(warnings.count("createIndex"), 0);
 }

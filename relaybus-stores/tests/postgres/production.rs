@@ -10,6 +10,7 @@ use relaybus::{DispatcherOptions, Envelope, Error, Event, Handler, RelayBus};
 use relaybus_servers::wait::until;
 use relaybus_servers::{Started, postgres};
 use relaybus_stores::PostgresStore;
+use relaybus_stores::postgres::PostgresStoreBuilder;
 use serde::{Deserialize, Serialize};
 use sqlx::{AssertSqlSafe, Connection, PgConnection};
 
@@ -54,11 +55,12 @@ impl Server {
     }
 
     fn store(&self, role: &str) -> PostgresStore {
-        let url: String = self
-            .0
-            .address()
-            .replace("//postgres@", &format!("//{role}@"));
-        PostgresStore::builder(url).schema("shop").build().unwrap()
+        self.builder(role).schema("shop").build().unwrap()
+    }
+
+    fn builder(&self, role: &str) -> PostgresStoreBuilder {
+        let address = self.0.address();
+        PostgresStore::builder(address.replace("//postgres@", &format!("//{role}@")))
     }
 }
 
@@ -281,9 +283,10 @@ async fn errors_name_the_access_that_a_database_role_lacks() {
     );
     server.run("DROP POLICY none ON shop.relaybus_deliveries; ALTER TABLE shop.relaybus_meta ENABLE ROW LEVEL SECURITY; CREATE POLICY no_rows ON shop.relaybus_meta USING (false)").await;
     assert_says(server.store("other").verify().await, "row-level security");
-    server
-        .run("ALTER POLICY no_rows ON shop.relaybus_meta USING (true)")
-        .await;
+    server.run("ALTER POLICY no_rows ON shop.relaybus_meta TO other USING (true); ALTER POLICY all_rows ON shop.relaybus_deliveries USING (attempts > 0)").await;
+    assert_says(server.store("other").setup().await, "`USING (true)`");
+    // A condition does no harm beside a policy that shows every row.
+    server.run("ALTER POLICY all_rows ON shop.relaybus_deliveries RENAME TO some_rows; CREATE POLICY all_rows ON shop.relaybus_deliveries TO other USING (true)").await;
     let (worker, seen) = started(server.store("other"), DispatcherOptions::default()).await;
     worker.publish_detached(note(1)).await.unwrap();
     until("policies that show every row work", async || {
@@ -299,6 +302,121 @@ async fn errors_name_the_access_that_a_database_role_lacks() {
             .any(|error| error.contains("row-level security"))
     })
     .await;
+}
+
+#[tokio::test]
+async fn deployments_that_differ_in_their_search_path_do_not_share_tables_by_accident() {
+    let server = Server::start();
+    // The default `search_path` selects the schema that is named after the role.
+    server.run("CREATE ROLE blue LOGIN SUPERUSER; CREATE ROLE green LOGIN SUPERUSER; CREATE SCHEMA blue; CREATE SCHEMA green").await;
+    let implied = |role| server.builder(role).build().unwrap();
+    assert_says(implied("blue").setup().await, r#"`.schema("blue")`"#);
+    let tables = "SELECT count(*) FROM pg_class WHERE relname LIKE 'relaybus%'";
+    assert_eq!(server.number(tables).await, 0);
+
+    // Tables without a record, as from an earlier release or a migration.
+    server
+        .run(&server.builder("blue").schema_sql().unwrap())
+        .await;
+    server
+        .run("CREATE ROLE reader LOGIN; GRANT SELECT ON ALL TABLES IN SCHEMA public TO reader")
+        .await;
+    implied("reader").verify().await.unwrap();
+    server
+        .run("ALTER ROLE green SET default_transaction_read_only = on")
+        .await;
+    implied("green").verify().await.unwrap();
+    server
+        .run("ALTER ROLE green RESET default_transaction_read_only")
+        .await;
+
+    let (blue, green) = (implied("blue"), implied("green"));
+    let (first, other) = match tokio::join!(blue.setup(), green.verify()) {
+        (Ok(()), Err(_)) => ("blue", "green"),
+        (Err(_), Ok(())) => ("green", "blue"),
+        both => panic!("exactly one must start: {both:?}"),
+    };
+    implied(first).setup().await.unwrap();
+    assert_says(
+        implied(other).setup().await,
+        "belong to a bus with another one",
+    );
+    for schema in ["public", other] {
+        let named = server.builder(other).schema(schema).build().unwrap();
+        named.setup().await.unwrap();
+    }
+}
+
+/// The roles and default privileges of a Supabase project.
+const DATA_API: &str = "CREATE ROLE anon; CREATE ROLE authenticated; CREATE ROLE app LOGIN; \
+    ALTER DEFAULT PRIVILEGES GRANT ALL ON TABLES TO anon, authenticated, app, PUBLIC; \
+    ALTER DEFAULT PRIVILEGES GRANT ALL ON SEQUENCES TO anon, authenticated, app, PUBLIC";
+const API_GRANTS: &str = "SELECT count(DISTINCT c.oid) FROM pg_class c, aclexplode(c.relacl) a \
+    WHERE c.relname LIKE 'relaybus%' AND a.grantee NOT IN (c.relowner, 'app'::regrole)";
+
+#[tokio::test]
+async fn new_tables_grant_nothing_to_the_roles_of_a_data_api() {
+    let server = Server::start();
+    server.run(DATA_API).await;
+    let owner = || server.builder("postgres");
+    owner().build().unwrap().setup().await.unwrap();
+    assert_eq!(server.number(API_GRANTS).await, 0);
+    let complete = || {
+        owner()
+            .timers(true)
+            .scheduling(true)
+            .completion_history(true)
+    };
+    complete().build().unwrap().setup().await.unwrap();
+    server
+        .run(&complete().schema("shop").schema_sql().unwrap())
+        .await;
+    assert_eq!(server.number(API_GRANTS).await, 0);
+
+    let store = server.builder("app").build().unwrap();
+    let (worker, seen) = started(store, DispatcherOptions::default()).await;
+    worker.publish_detached(note(1)).await.unwrap();
+    until("another role keeps its default privileges", async || {
+        seen.numbers() == [1]
+    })
+    .await;
+
+    // Deliberate grants stay, and those of the events extend to the timers and the subscriptions.
+    server.run("DROP TABLE relaybus_timers; GRANT INSERT ON relaybus_events, relaybus_reports TO authenticated").await;
+    server.run(&complete().schema_sql().unwrap()).await;
+    assert_eq!(server.number(API_GRANTS).await, 4);
+}
+
+#[tokio::test]
+async fn tables_that_anyone_can_really_access_are_rejected() {
+    let server = Server::start();
+    server.store("postgres").setup().await.unwrap();
+    let verify = async || server.store("postgres").verify().await;
+    server.run("CREATE ROLE anon; CREATE ROLE authenticated; GRANT ALL ON shop.relaybus_events TO anon, authenticated").await;
+    verify().await.expect("the schema is closed");
+    server.run("GRANT USAGE ON SCHEMA shop TO PUBLIC").await;
+    assert_says(
+        server.store("postgres").setup().await,
+        "`REVOKE ALL ON shop.relaybus_events FROM anon`",
+    );
+
+    server.run("ALTER TABLE shop.relaybus_events ENABLE ROW LEVEL SECURITY; CREATE POLICY service ON shop.relaybus_events TO authenticated USING (true)").await;
+    verify().await.expect("no policy admits the anonymous role");
+    server.run("ALTER POLICY service ON shop.relaybus_events TO PUBLIC; GRANT DELETE ON shop.relaybus_deliveries TO PUBLIC").await;
+    let error = verify().await.unwrap_err().to_string();
+    assert!(
+        error.contains("shop.relaybus_deliveries, shop.relaybus_events FROM anon, public"),
+        "{error}"
+    );
+    server
+        .run(
+            error
+                .split('`')
+                .find(|part| part.starts_with("REVOKE"))
+                .unwrap(),
+        )
+        .await;
+    verify().await.unwrap();
 }
 
 #[tokio::test]

@@ -1,11 +1,11 @@
-//! A store uses the tables of its own schema, also after a rename, and warns about a `search_path` that it ignores.
+//! A store uses the tables of its own schema, also after a rename.
 
 use relaybus::store::EventStore;
 use relaybus::{DispatcherOptions, Event, RelayBus, consumer, handlers};
 use relaybus_stores::PostgresStore;
 use sqlx::{AssertSqlSafe, Executor, PgConnection};
 
-use crate::kit::{Schema, connect, options};
+use crate::kit::{Schema, connect};
 use crate::log::Warnings;
 
 const OUTDATED: &str = "use the tables of another schema";
@@ -67,35 +67,4 @@ async fn a_renamed_schema_uses_its_own_tables() {
         (count(&old, "events").await, count(&new, "events").await),
         (0, 3)
     );
-}
-
-#[tokio::test]
-async fn an_ignored_search_path_is_reported() {
-    let tenant: Schema = Schema::new();
-    run(format!("CREATE SCHEMA {}", tenant.name)).await;
-    let warnings: Warnings = Warnings::collect();
-    let builder =
-        || PostgresStore::with_options(options().options([("search_path", &*tenant.name)]));
-    builder()
-        .schema(&tenant.name)
-        .build()
-        .unwrap()
-        .setup()
-        .await
-        .unwrap();
-    assert_eq!(warnings.count("`search_path`"), 0);
-
-    let prefix: String = format!("p{}_", std::process::id());
-    builder()
-        .table_prefix(&prefix)
-        .build()
-        .unwrap()
-        .setup()
-        .await
-        .unwrap();
-    assert_eq!(warnings.count("`search_path`"), 1);
-    run(format!(
-        "DO $$ DECLARE t text; BEGIN FOR t IN SELECT tablename FROM pg_tables WHERE starts_with(tablename, '{prefix}') \
-         LOOP EXECUTE 'DROP TABLE ' || t || ' CASCADE'; END LOOP; END $$"
-    )).await;
 }

@@ -20,7 +20,7 @@ use crate::background::{detach, elapsed_since, instant, sleep};
 use crate::mongodb::connection::lock;
 use crate::mongodb::connection::server::{Server, retry_read};
 use crate::mongodb::encoding::documents::number_at;
-use crate::mongodb::error::{UNAUTHORIZED, code_in};
+use crate::mongodb::error::meta_error;
 
 const LIFETIME: Duration = Duration::from_secs(2);
 /// A process that changes the subscriptions waits until every publisher's cached version of them has expired. It waits
@@ -80,24 +80,9 @@ impl SubscriptionsVersion {
         let sent = instant();
         let mut commands = self.server.commands("read the subscriptions");
         let found = commands.by_ids(&self.server.meta, vec![ID.into()], doc! {});
-        let version: i64 = match found.await {
-            Ok(found) => found
-                .first()
-                .and_then(|one| number_at(one, "version"))
-                .unwrap_or(0),
-            // A database user may have privileges only on the collections that relaybus 0.2.0 used, which do not
-            // include `meta`. Such a process keeps working, without durable subscriptions.
-            Err(error) if code_in(&error) == Some(UNAUTHORIZED) => {
-                if lock(&self.state).read.is_none() {
-                    tracing::warn!(
-                        collection = self.server.meta,
-                        "this process ignores durable subscriptions, because its MongoDB user cannot read them: grant `find` on the collection"
-                    );
-                }
-                0
-            }
-            Err(error) => return Err(error),
-        };
+        let found = (found.await).map_err(|error| meta_error(&self.server.meta, error))?;
+        let version = found.first().and_then(|one| number_at(one, "version"));
+        let version = version.unwrap_or(0);
         let mut state = lock(&self.state);
         if state.read.is_none_or(|(earlier, _)| earlier <= sent) {
             state.read = Some((sent, version));

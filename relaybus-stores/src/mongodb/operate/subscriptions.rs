@@ -18,7 +18,7 @@ use super::cursor::IndexRange;
 use crate::mongodb::connection::commands::Query;
 use crate::mongodb::connection::server::TIMEOUT;
 use crate::mongodb::encoding::documents::{Row, number_at};
-use crate::mongodb::error::{UNAUTHORIZED, code_in};
+use crate::mongodb::error::{UNAUTHORIZED, code_in, meta_error};
 use crate::mongodb::inner::Inner;
 
 const CHANGING: &str = "change the subscriptions";
@@ -35,8 +35,7 @@ impl SubscriptionStore for Inner {
             let mut commands = self.server.commands("read the subscriptions");
             match commands.fetch(vec![all]).await {
                 Ok(found) => Ok(found.iter().filter_map(|one| subscription(one)).collect()),
-                Err(error) if code_in(&error) == Some(UNAUTHORIZED) => Ok(Vec::new()),
-                Err(error) => Err(error),
+                Err(error) => Err(meta_error(&self.server.meta, error)),
             }
         })
     }

@@ -6,7 +6,7 @@ use relaybus::Result;
 
 use crate::mongodb::connection::commands::Query;
 use crate::mongodb::encoding::documents::number_at;
-use crate::mongodb::error::{UNAUTHORIZED, code_in};
+use crate::mongodb::error::meta_error;
 use crate::mongodb::inner::Inner;
 use crate::revision::{FIRST_RECORDED, MINIMUM_READER, REVISION, SchemaVersion};
 
@@ -15,21 +15,16 @@ const READING: &str = "read the schema revision";
 impl Inner {
     /// Reads the schema revision of the collections, and fails if this code is too old for it. Collections that release
     /// 0.2.0 created have no revision document, and count as that release's revision.
-    ///
-    /// Returns `None` if the database user may not read the collection `meta`, which holds the revision. Release 0.2.0
-    /// had no such collection, and a user with privileges only on that release's collections must keep working.
-    pub(crate) async fn schema_marker(&self) -> Result<Option<SchemaVersion>> {
+    pub(crate) async fn schema_marker(&self) -> Result<SchemaVersion> {
         let query = Query::on(&self.server.meta, doc! { "_id": "schema" });
-        let found = match self.server.commands(READING).fetch(vec![query]).await {
-            Err(error) if code_in(&error) == Some(UNAUTHORIZED) => return Ok(None),
-            found => found?,
-        };
+        let found = self.server.commands(READING).fetch(vec![query]).await;
+        let found = found.map_err(|error| meta_error(&self.server.meta, error))?;
         let field = |name: &str| number_at(found.first()?, name);
         let version = field("version").unwrap_or(FIRST_RECORDED);
         let marker = SchemaVersion::new(version, field("revision"));
         let place = format!("the collections beside `{}`", self.server.meta);
         marker.require_reader(REVISION, &place)?;
-        Ok(Some(marker))
+        Ok(marker)
     }
 
     /// Records this code's schema revision and the oldest revision that may start on these

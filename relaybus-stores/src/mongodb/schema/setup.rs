@@ -38,7 +38,7 @@ impl Inner {
             self.indexes(collection).await?;
         }
         self.check_collections_without_indexes().await?;
-        let is_newer = marker.is_some_and(|marker| marker.revision > REVISION);
+        let is_newer = marker.revision > REVISION;
         let (mut deferred, mut names) = (Vec::new(), Vec::new());
         for (collection, mut wanted) in self.layout() {
             let found = self.indexes(collection).await?;
@@ -57,7 +57,7 @@ impl Inner {
             }
             self.create_indexes(collection, wanted).await?;
         }
-        if marker.is_some_and(|marker| marker.is_behind(REVISION)) {
+        if marker.is_behind(REVISION) {
             match self.raise_marker().await {
                 // The database user may lack the privilege to write to `meta`, which records the schema revision.
                 // Continue, because the store also works without that record.
@@ -109,8 +109,7 @@ impl Inner {
             self.indexes(&self.server.rate_limits).await?;
         }
         match self.indexes(&self.server.meta).await {
-            // Release 0.2.0 had no collection `meta`, so a database user that was created for it may have no privileges
-            // on it. The store also works without that collection.
+            // A user that only publishes needs no more than `find` on it.
             Err(error) if code_in(&error) == Some(UNAUTHORIZED) => Ok(()),
             listed => listed.map(drop),
         }

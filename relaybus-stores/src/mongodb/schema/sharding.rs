@@ -11,8 +11,8 @@
 //!   snapshot than their deliveries.
 //! - *Documents move between shards while several deliveries are completed*, so the write could miss one. Such
 //!   completions are therefore written in a transaction.
-//! - *An update changes a field of the shard key*, which MongoDB rejects. The bus therefore fails to start with such a
-//!   shard key.
+//! - *An update changes a field of the shard key*, which MongoDB rejects, or *two shards store the same `_id`*. The bus
+//!   therefore fails to start with any shard key but `_id`.
 
 use mongodb::bson::{Document, doc};
 use relaybus::__private::Escaped;
@@ -22,12 +22,6 @@ use crate::mongodb::connection::server::TIMEOUT;
 use crate::mongodb::inner::Inner;
 use crate::mongodb::options::PRIMARY;
 
-/// The outbox fields that are updated after the insert, and therefore must not be part of a shard key.
-const CHANGING: [&str; 26] = [
-    "p", "hd", "b", "hs", "g", "h", "l", "u", "d", "v", "q", "tn", "pv", "y", "c", "a", "err", "x",
-    "z", "e", "ff", "fl", "ro", "ra", "rj", "i",
-];
-
 impl Inner {
     pub(crate) async fn check_shard_keys(&self) -> Result<()> {
         let (outbox, keys) = (self.server.outbox.name(), &*self.server.keys);
@@ -36,19 +30,11 @@ impl Inner {
             let Some(key) = self.shard_key(collection).await else {
                 continue;
             };
-            if key.keys().eq(["_id"]) {
-                continue;
-            }
-            if collection != outbox || key.keys().any(|field| CHANGING.contains(&field.as_str())) {
+            if !key.keys().eq(["_id"]) {
                 return Err(Error::configuration(format!(
-                    "the store cannot update the collection `{collection}` under its shard key `{key}`: reshard it by `{{ _id: \"hashed\" }}`"
+                    "the collection `{collection}` has the shard key `{key}`, under which ids are unique only within a shard and updates can fail: reshard it by `{{ _id: \"hashed\" }}`"
                 )));
             }
-            tracing::warn!(
-                collection,
-                shard_key = %Escaped(&key),
-                "event ids are unique only within a shard under this shard key, so a duplicate can be handled twice: reshard by `{{ _id: \"hashed\" }}`"
-            );
         }
         Ok(())
     }

@@ -19,7 +19,7 @@ use crate::postgres::connection::handle::RunError;
 use crate::postgres::connection::shares::PoolQuotas;
 use crate::postgres::encoding::decode::each_row;
 use crate::postgres::error::sqlstate_of_cause;
-use crate::postgres::schema::name::CURRENT_SCHEMA;
+use crate::postgres::schema::search_path::CURRENT_SCHEMA;
 use crate::postgres::settle::complete::complete_and_commit;
 use crate::postgres::{PgClient, PgColumn, PgValue, PostgreSql, PostgresSession, PostgresStore};
 use crate::precompile::outlined;
@@ -100,12 +100,14 @@ impl<P: PgClientPool> ClientStore<P> {
             .unwrap_or_else(|| Err(unanswered()));
         let (result, schema) =
             both.map_err(|error| RunError::Foreign(error).into_error(CHECKING))?;
-        if let Some([PgValue::Text(current)]) = schema.rows.first().map(Vec::as_slice) {
-            self.store.inner.warn_about_search_path(current.as_deref());
-        }
         theirs.commit().await?;
         if result.rows == ours {
-            return Ok(());
+            let current = match schema.rows.first().map(Vec::as_slice) {
+                Some([PgValue::Text(current)]) => current.as_deref(),
+                _ => None,
+            };
+            let inner = &self.store.inner;
+            return inner.compare_schema("client_search_path", current).await;
         }
         Err(relaybus::Error::configuration(format!(
             "the pool that was passed to `transactions_on` does not lead to the store's {}: connect both to the same database",

@@ -7,9 +7,11 @@
 //! Each step has two forms. [`schema_sql`] applies all steps in one transaction, which suits empty tables.
 //! [`Step::online`] is for tables in use.
 
+mod exposure;
 mod indexes;
-pub(super) mod name;
+mod name;
 mod row_security;
+pub(super) mod search_path;
 mod sequences;
 mod setup;
 mod upgrade;
@@ -301,7 +303,7 @@ impl Step {
         let transactional = |sql: &str| UpgradeStep::transactional(revision, &names.fill(sql));
         let standalone = |sql: &str| UpgradeStep::standalone(revision, names.fill(sql));
         match self {
-            Self::Alter(sql) => vec![transactional(sql)],
+            Self::Alter(sql) => vec![transactional(&without_default_grants(sql))],
             Self::DropIndex(name) => vec![standalone(&drop_concurrently(name))],
             Self::Record(..FIRST_RECORDED) => Vec::new(),
             Self::Record(revision) => vec![transactional(&record_sql(revision))],
@@ -451,7 +453,27 @@ pub(super) fn schema_sql(
             .map(|step| step.in_one_transaction()),
     );
     text.push_str(&Step::Record(latest(revisions)).in_one_transaction());
-    names.fill(&text)
+    names.fill(&(without_default_grants(&text) + ";\n"))
+}
+
+/// Extends `sql` so that the tables and sequences that it creates grant nothing to `PUBLIC` or to the roles of an HTTP
+/// API. Those that already exist keep their grants.
+fn without_default_grants(sql: &str) -> String {
+    let created = ["TABLE IF NOT EXISTS ", "SEQUENCE IF NOT EXISTS "]
+        .into_iter()
+        .flat_map(|words| sql.split(words).skip(1))
+        .filter_map(|rest| rest.split([' ', ';']).next());
+    let objects = Vec::from_iter(created.map(|name| format!("'{name}'"))).join(", ");
+    if objects.is_empty() {
+        return sql.to_owned();
+    }
+    let before = include_str!("../sql/new_objects.sql").trim_ascii_end();
+    let after = include_str!("../sql/revoke_defaults.sql").trim_ascii_end();
+    let (before, sql) = (
+        before.replace("{objects}", &objects),
+        sql.trim_end_matches([';', '\n']),
+    );
+    format!("{before};\n{sql};\n{after}")
 }
 
 #[cfg(test)]

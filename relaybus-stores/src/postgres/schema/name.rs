@@ -1,5 +1,4 @@
-//! Keeps a store from using the tables of another schema. It also warns if the store uses the default schema while the
-//! connection's `search_path` selects a different one.
+//! Keeps a store from using the tables of another schema.
 //!
 //! The bodies of the SQL functions contain the schema's name. After the schema is renamed or copied, they would use
 //! missing tables or those of the original. `setup` replaces such functions, and until then the store does not call
@@ -16,8 +15,6 @@ use crate::postgres::encoding::args::Binds;
 use crate::postgres::error::{is_connection_lost, store_error};
 use crate::postgres::inner::Inner;
 
-/// Selects the first schema of the connection's `search_path` that exists.
-pub(crate) const CURRENT_SCHEMA: &str = "SELECT current_schema()::text";
 const FUNCTIONS: [&str; 2] = [
     include_str!("../sql/publish_function.sql"),
     include_str!("../sql/complete_function.sql"),
@@ -108,31 +105,5 @@ impl Inner {
             .await
             .map_err(failed)?;
         tx.commit().await.map_err(failed)
-    }
-
-    /// Warns if the store uses the default schema while the application's connections use another one.
-    pub(crate) async fn check_search_path(&self) -> Result<()> {
-        if self.builder.is_schema_given {
-            return Ok(());
-        }
-        let what = "read the connection's `search_path`";
-        for row in self.check_connection(what, CURRENT_SCHEMA).await? {
-            self.warn_about_search_path(row.try_get(0).map_err(|error| store_error(what, error))?);
-        }
-        Ok(())
-    }
-
-    pub(crate) fn warn_about_search_path(&self, current: Option<&str>) {
-        let ours: &str = &self.names.schema;
-        if let Some(current) =
-            current.filter(|current| !self.builder.is_schema_given && *current != ours)
-        {
-            tracing::warn!(
-                "the connection's `search_path` selects the schema `{current}`, but relaybus ignores `search_path` and keeps its tables in `{ours}`, \
-                 where every such bus receives the events of the others: choose the schema with `.schema(..)` on the store's builder",
-                current = Escaped(&current),
-                ours = Escaped(&ours)
-            );
-        }
     }
 }

@@ -1,7 +1,7 @@
 //! Keeps row-level security from making rows look missing.
 //!
 //! A hidden delivery would never run, and retention would delete its event. The store therefore works under row-level
-//! security only if policies give its role access to the tables. While no table uses row-level security, the
+//! security only if policies give its role every row, without a condition. While no table uses row-level security, the
 //! connections of dispatchers and admin actions set `row_security = off`, so that enabling it later causes an error
 //! instead of empty results. While a table uses it, each sweep checks the policies again.
 
@@ -15,7 +15,7 @@ use crate::postgres::inner::Inner;
 const CHECKING: &str = "check the tables for row-level security";
 
 impl Inner {
-    /// Fails if row-level security hides a table's rows from this role. Returns whether row-level security applies to
+    /// Fails if row-level security can hide a table's rows from this role. Returns whether row-level security applies to
     /// this role on any of the store's tables.
     pub(crate) async fn check_row_security(&self) -> Result<bool> {
         let mut tables: Vec<String> = self.names.all_objects();
@@ -26,17 +26,11 @@ impl Inner {
         let binds = Binds::default().bind("tables", tables.join(" "));
         let rows = self.fetch(CHECKING, &self.sql.row_security, binds).await?;
         for row in &rows {
-            let read = || Ok((row.try_get(0)?, row.try_get(1)?, row.try_get(2)?));
-            let (table, shows_some, shows_all): (String, bool, bool) =
+            let read = || Ok((row.try_get(0)?, row.try_get(1)?));
+            let (table, shows_all): (String, bool) =
                 read().map_err(|error| store_error(CHECKING, error))?;
-            if !shows_some {
+            if !shows_all {
                 return Err(hidden(&table));
-            }
-            if !shows_all && !self.link.has_row_security() {
-                tracing::warn!(
-                    table,
-                    "a row-level security policy with a condition applies to this table, and events are lost if it ever hides a row: give the role a policy `USING (true)`, and exempt it from restrictive policies"
-                );
             }
         }
         self.link.set_row_security(!rows.is_empty());
@@ -46,6 +40,6 @@ impl Inner {
 
 pub(crate) fn hidden(table: &str) -> Error {
     Error::configuration(format!(
-        "row-level security hides the rows of `{table}` from this role: disable it on the store's tables, or give the role a policy `USING (true)` on each of them"
+        "row-level security can hide rows of `{table}` from this role: disable it on the store's tables, or give the role a policy `USING (true)` on each of them and exempt it from restrictive policies"
     ))
 }

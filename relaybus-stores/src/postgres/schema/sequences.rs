@@ -56,7 +56,7 @@ impl Inner {
     }
 }
 
-fn lacks_a_privilege(error: &Error) -> bool {
+pub(super) fn lacks_a_privilege(error: &Error) -> bool {
     let cause: Option<&sqlx::Error> =
         std::error::Error::source(error).and_then(|cause| cause.downcast_ref());
     cause.and_then(sqlstate).is_some_and(|code| code == "42501")

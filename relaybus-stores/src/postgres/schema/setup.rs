@@ -9,7 +9,7 @@ use std::sync::Arc;
 use relaybus::{Error, Result};
 use sqlx::{AssertSqlSafe, Row};
 
-use super::{HISTORY, latest, required, schema_sql};
+use super::{HISTORY, latest, required, schema_sql, without_default_grants};
 use crate::background::warn_while_slow;
 use crate::optional_steps::Goal;
 use crate::postgres::background::run_to_completion;
@@ -32,6 +32,9 @@ impl Inner {
         let inner = Arc::clone(self);
         let ended = run_to_completion(async move {
             let marker = inner.marker().await?;
+            if marker.is_none() && !inner.has_table("meta").await? {
+                inner.require_chosen_schema().await?;
+            }
             if marker.is_none() || !inner.has_history().await? {
                 let warn = || async {
                     tracing::warn!(
@@ -48,6 +51,7 @@ impl Inner {
             inner.advance_sequences(goal).await?;
             inner.detect_objects(true).await?;
             inner.check_tls().await?;
+            inner.check_exposure().await?;
             inner.check_search_path().await
         });
         let ended = ended.await;
@@ -81,7 +85,7 @@ impl Inner {
                 &builder.optional_steps(),
             )
         } else if self.builder.history {
-            self.names.fill(HISTORY)
+            self.names.fill(&without_default_grants(HISTORY))
         } else {
             String::new()
         };
@@ -103,6 +107,7 @@ impl Inner {
         self.require_queues()?;
         self.verify_timers().await?;
         self.check_tls().await?;
+        self.check_exposure().await?;
         self.check_search_path().await?;
         self.advance_sequences(Goal::Usable).await?;
         if self.has_history().await? {

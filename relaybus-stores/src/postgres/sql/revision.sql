@@ -1,4 +1,4 @@
--- Statements that record schema revisions in `meta`, and that check row-level security and the sequences.
+-- Statements that record schema revisions in `meta`, and that check privileges, row-level security and the sequences.
 
 -- name: record_session
 -- Records in `meta` which schema revision a session's code was written for, and deletes the records of ended sessions.
@@ -10,14 +10,33 @@ WITH ended AS (
 )
 INSERT INTO {meta} (name, value) VALUES ('session:' || :owner::text, :revision) ON CONFLICT (name) DO NOTHING
 
+-- name: add_setting
+INSERT INTO {meta} (name, value) VALUES (:name::text, :value::bigint) ON CONFLICT (name) DO NOTHING
+
+-- name: exposed_tables
+-- Lists the tables whose rows `PUBLIC` or an anonymous role can read or write, with that role. Under row-level security,
+-- a command counts only if a policy allows it unconditionally, and no policy restricts it.
+SELECT DISTINCT format('%I.%I', n.nspname, c.relname), r.name
+FROM unnest(string_to_array(:tables::text, ' ')) t JOIN pg_class c ON c.oid = to_regclass(t) AND c.relkind = 'r'
+  JOIN pg_namespace n ON n.oid = c.relnamespace,
+  (SELECT 'public' AS name, 0::oid AS id, false AS bypasses UNION ALL
+    SELECT rolname::text, oid, rolbypassrls FROM pg_roles WHERE rolname = ANY (string_to_array(:roles::text, ' ')) AND rolname <> current_user) r,
+  (VALUES ('r', 'SELECT'), ('a', 'INSERT'), ('w', 'UPDATE'), ('d', 'DELETE')) k (command, privilege)
+WHERE r.id <> c.relowner AND has_schema_privilege(r.name::name, n.oid, 'USAGE')
+  AND CASE k.command WHEN 'd' THEN has_table_privilege(r.name::name, c.oid, k.privilege) ELSE has_any_column_privilege(r.name::name, c.oid, k.privilege) END
+  AND (NOT c.relrowsecurity OR r.bypasses OR (
+    SELECT bool_or(p.polpermissive AND condition = 'true') AND bool_and(p.polpermissive OR condition = 'true')
+    FROM pg_policy p, pg_get_expr(coalesce(p.polqual, p.polwithcheck), p.polrelid) condition
+    WHERE p.polrelid = c.oid AND p.polcmd::text IN ('*', k.command)
+      AND EXISTS (SELECT FROM unnest(p.polroles) g WHERE CASE WHEN g = 0 THEN true WHEN r.id = 0 THEN false ELSE pg_has_role(r.id, g, 'USAGE') END)))
+ORDER BY 1, 2
+
 -- name: row_security
--- Lists the tables on which row-level security applies to this role. `shows_some` is whether the policies can allow
--- rows for each of SELECT, INSERT, UPDATE and DELETE, and `shows_all` is whether they allow every row unconditionally.
-SELECT c.oid::regclass::text, x.shows_some, x.shows_all
+-- Lists the tables on which row-level security applies to this role. `shows_all` is whether the policies allow every row
+-- unconditionally, for each of SELECT, INSERT, UPDATE and DELETE.
+SELECT c.oid::regclass::text, x.shows_all
 FROM unnest(string_to_array(:tables::text, ' ')) name JOIN pg_class c ON c.oid = to_regclass(name) CROSS JOIN LATERAL (
-  SELECT count(DISTINCT command) FILTER (WHERE p.polpermissive AND condition <> 'false') = 4
-      AND count(*) FILTER (WHERE NOT p.polpermissive AND condition = 'false') = 0 AS shows_some,
-    count(DISTINCT command) FILTER (WHERE p.polpermissive AND condition = 'true') = 4
+  SELECT count(DISTINCT command) FILTER (WHERE p.polpermissive AND condition = 'true') = 4
       AND count(*) FILTER (WHERE NOT p.polpermissive AND condition <> 'true') = 0 AS shows_all
   FROM pg_policy p, unnest(ARRAY['r', 'a', 'w', 'd']) command, coalesce(pg_get_expr(p.polqual, p.polrelid), 'true') condition
   WHERE p.polrelid = c.oid AND p.polcmd::text IN ('*', command)

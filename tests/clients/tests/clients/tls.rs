@@ -1,24 +1,26 @@
-//! The store warns if it connects without TLS to a server that offers it. sqlx is built with TLS in the full suite, and
+//! The store rejects a connection without TLS to a remote server that offers it. sqlx is built with TLS in the full suite, and
 //! without it in the package `tests/clients/previous`.
 
 use relaybus::store::EventStore;
 use relaybus_servers::{Certificates, Started, cluster, postgres};
 use relaybus_stores::PostgresStore;
 
-use crate::log::Warnings;
+/// Not a loopback address, but Linux connects it to this machine, where the test's server listens.
+const REMOTE: &str = "0.0.0.0";
 
-/// Returns the number of warnings from `setup` and `verify`.
-async fn warnings(server: &Started, mode: &str) -> relaybus::Result<usize> {
-    let warnings: Warnings = Warnings::collect();
-    let url: String = format!("{}?sslmode={mode}", server.address());
-    let store: PostgresStore = PostgresStore::with_options(url.parse().unwrap()).build()?;
-    store.setup().await?;
-    store.verify().await?;
-    Ok(warnings.count("are not encrypted"))
+async fn start(server: &Started, host: &str, mode: &str) -> Result<(), String> {
+    let url = format!("{}?sslmode={mode}", server.address());
+    let options: sqlx_0_9::postgres::PgConnectOptions = url.parse().unwrap();
+    let store = PostgresStore::with_options(options.host(host))
+        .build()
+        .unwrap();
+    let (set_up, verified) = (store.setup().await, store.verify().await);
+    assert_eq!(set_up.is_ok(), verified.is_ok());
+    set_up.map_err(|error| error.to_string())
 }
 
 #[tokio::test]
-async fn an_unencrypted_connection_to_a_server_with_tls_is_reported() {
+async fn an_unencrypted_connection_to_a_remote_server_with_tls_is_rejected() {
     let files: Certificates = Certificates::new().unwrap();
     cluster::own(&files.key("server")).unwrap();
     let settings: String = format!(
@@ -28,14 +30,19 @@ async fn an_unencrypted_connection_to_a_server_with_tls_is_reported() {
         files.key("server").display()
     );
     let server: Started = postgres::with_settings(&settings).unwrap();
-    assert_eq!(warnings(&server, "disable").await.unwrap(), 0);
-    assert_eq!(warnings(&server, "allow").await.unwrap(), 2);
-    let by_default: usize = warnings(&server, "prefer").await.unwrap();
-    match warnings(&server, "require").await {
-        Ok(count) => assert_eq!((count, by_default), (0, 0)),
+    start(&server, REMOTE, "disable").await.unwrap();
+    for local in ["127.0.0.1", "localhost"] {
+        start(&server, local, "allow").await.unwrap();
+        start(&server, local, "prefer").await.unwrap();
+    }
+    let error = start(&server, REMOTE, "allow").await.unwrap_err();
+    assert!(error.contains("are not encrypted"), "{error}");
+    let by_default = start(&server, REMOTE, "prefer").await;
+    match start(&server, REMOTE, "require").await {
+        Ok(()) => by_default.unwrap(),
         Err(error) => {
-            assert!(error.to_string().contains("sqlx-tls = {"), "{error}");
-            assert_eq!(by_default, 2);
+            assert!(error.contains("sqlx-tls = {"), "{error}");
+            assert!(by_default.unwrap_err().contains("are not encrypted"));
         }
     }
 }

@@ -100,6 +100,7 @@ impl Base for PostgresStore {
         let options: PgConnectOptions = address(folder)?.parse()?;
         let options = options.options([("search_path", "clock, pg_catalog, public")]);
         let builder = Self::with_options(options)
+            .schema("public")
             .scheduling(features(seed).scheduling)
             .timers(features(seed).timers)
             .takeover_margin(MARGIN)

@@ -15,7 +15,6 @@ mod json;
 use std::time::Duration;
 
 use mongodb::bson::{Bson, Document, RawDocumentBuf, doc};
-use relaybus::__private::Escaped;
 use relaybus::store::StoreTransaction;
 use relaybus::{Error, Result};
 
@@ -85,27 +84,26 @@ impl Inner {
             return Ok(false);
         }
         if !has_index {
-            self.warn_about_missing_index(&mut commands).await;
+            self.reject_unindexed_data(&mut commands).await?;
         }
         Ok(has_index)
     }
 
-    /// Warns if `<prefix>deliveries` seems to hold deliveries from the TypeScript implementation of relaybus, but lacks
+    /// Fails if `<prefix>deliveries` seems to hold deliveries from the TypeScript implementation of relaybus, but lacks
     /// the index by which the store recognizes that collection, so that they are not migrated. A restore from a backup
     /// can omit that index.
-    async fn warn_about_missing_index(&self, commands: &mut Commands<'_>) {
+    async fn reject_unindexed_data(&self, commands: &mut Commands<'_>) -> Result<()> {
         let (name, exists) = (self.old("deliveries"), doc! { "$exists": true });
         let sample = Query::on(&name, doc! {})
             .then(doc! { "$limit": 1 })
             .then(doc! { "$match": { "eventId": &exists, "handler": &exists } });
-        // This query only decides whether to log a warning, so its failure must not prevent the bus from starting.
-        let found = commands.fetch(vec![sample]).await.unwrap_or_default();
-        if !found.is_empty() {
-            tracing::warn!(
-                "`{name}` has deliveries from the TypeScript package but not its index, so they are not migrated and newer events overtake them: \
-                 run `db.getCollection('{name}').createIndex({{ eventId: 1, handler: 1 }})` and restart",
-                name = Escaped(&name)
-            );
+        match commands.fetch(vec![sample]).await {
+            Ok(found) if !found.is_empty() => Err(Error::configuration(format!(
+                "`{name}` has deliveries from the TypeScript package but not its index, so they cannot be migrated and newer events would overtake them: \
+                 run `db.getCollection('{name}').createIndex({{ eventId: 1, handler: 1 }})`, or rename the collection if they must not run"
+            ))),
+            Err(error) if code_in(&error) != Some(UNAUTHORIZED) => Err(error),
+            _ => Ok(()),
         }
     }
 
