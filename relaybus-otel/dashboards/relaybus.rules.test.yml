@@ -69,6 +69,20 @@ tests:
       - { expr: *firing, eval_time: 23m, exp_samples: [] }
       - { expr: *firing, eval_time: 36m, exp_samples: [] }
 
+  - name: a delivery whose retries are an hour apart
+    interval: 1m
+    input_series:
+      - series: 'relaybus_deliveries_retried_often_total{service_name="orders", instance="a"}'
+        values: _x20 1x59 2x80
+      - series: 'target_info{service_name="orders", instance="a"}'
+        values: 1x160
+    promql_expr_test:
+      - { expr: *firing, eval_time: 19m, exp_samples: [] }
+      - { expr: *firing, eval_time: 20m, exp_samples: [{ labels: '{alertname="RelayBusDeliveryKeepsFailing", service_name="orders"}', value: 1 }] }
+      - { expr: *firing, eval_time: 79m, exp_samples: [{ labels: '{alertname="RelayBusDeliveryKeepsFailing", service_name="orders"}', value: 1 }] }
+      - { expr: *firing, eval_time: 140m, exp_samples: [{ labels: '{alertname="RelayBusDeliveryKeepsFailing", service_name="orders"}', value: 1 }] }
+      - { expr: *firing, eval_time: 150m, exp_samples: [] }
+
   - name: the first lost lease of a process, and the second
     interval: 1m
     input_series:

@@ -49,6 +49,25 @@ groups:
           summary: "{{ $labels.service_name }}: {{ $labels.messaging_consumer_group_name }} fails {{ $value | humanizePercentage }} of its attempts"
           description: "A dependency of the handler is probably failing. Fix it or pause the handler before its deliveries run out of attempts."
 
+      # One failing event among many healthy ones. Its retries can be an hour apart. Born at 1, as the dead letters are.
+      - alert: RelayBusDeliveryKeepsFailing
+        expr: |
+          sum by (service_name, messaging_consumer_group_name) (
+            increase(relaybus_deliveries_retried_often_total[65m]) > 0
+            or (
+              relaybus_deliveries_retried_often_total > 0
+              unless relaybus_deliveries_retried_often_total offset 65m
+              unless (
+                last_over_time(relaybus_deliveries_retried_often_total[1d] offset 65m)
+                unless on (job, instance) target_info offset 65m
+              )
+            )
+          )
+        labels: { severity: ticket }
+        annotations:
+          summary: "{{ $labels.service_name }}: a delivery of {{ $labels.messaging_consumer_group_name }} has failed ten times or more"
+          description: "The delivery is still being retried, and blocks its ordering key meanwhile. `relaybus status` names it and its error."
+
       # Born at 1, as the dead letters are.
       - alert: RelayBusLeaseLost
         expr: |

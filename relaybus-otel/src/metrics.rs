@@ -24,6 +24,8 @@ const SECONDS: &[f64] = &[
 const SIZES: &[f64] = &[
     0.0, 1.0, 2.0, 5.0, 10.0, 25.0, 50.0, 100.0, 250.0, 500.0, 1000.0, 2500.0,
 ];
+/// With the default policy, a delivery reaches this attempt within nine minutes.
+const MANY_ATTEMPTS: u32 = 10;
 /// The code of a message that is no event, whose report has only a text.
 const INVALID_ENVELOPE: &str = "RELAYBUS_INVALID_ENVELOPE";
 
@@ -38,6 +40,7 @@ pub(crate) struct Metrics {
     consumed: Counter<u64>,
     invalid: Counter<u64>,
     retried: Counter<u64>,
+    retried_often: Counter<u64>,
     dead_lettered: Counter<u64>,
     lease_lost: Counter<u64>,
     failures: Counter<u64>,
@@ -73,6 +76,7 @@ impl Metrics {
             consumed: counter(names::CONSUMED),
             invalid: counter(names::INVALID),
             retried: counter(names::RETRIED),
+            retried_often: counter(names::RETRIED_OFTEN),
             dead_lettered: counter(names::DEAD_LETTERED),
             lease_lost: counter(names::LEASE_LOST),
             failures: counter(names::FAILURES),
@@ -164,8 +168,11 @@ impl Observer for Metrics {
 
     fn retry_scheduled(&self, report: &RetryScheduled<'_>) {
         let list = Shape::Delivery.of_attempt(report.attempt);
-        self.retried
-            .add(1, &failed(&list, error_type(report.error)));
+        let list = failed(&list, error_type(report.error));
+        self.retried.add(1, &list);
+        if report.attempt.number >= MANY_ATTEMPTS {
+            self.retried_often.add(1, &list);
+        }
     }
 
     fn delivery_dead(&self, report: &DeliveryDead<'_>) {

@@ -41,6 +41,7 @@ pub const METRICS: &[Metric] = &[
     CLAIM_LANES,
     LATENCY,
     RETRIED,
+    RETRIED_OFTEN,
     DEAD_LETTERED,
     LEASE_LOST,
     PENDING,
@@ -162,6 +163,14 @@ pub const RETRIED: Metric = Metric {
     kind: Kind::Counter,
     unit: "{delivery}",
     description: "Failed attempts for which a retry was scheduled",
+    attributes: &[SYSTEM, DESTINATION, HANDLER, ERROR_TYPE],
+};
+/// The part of [`RETRIED`] that was a delivery's tenth attempt or a later one.
+pub const RETRIED_OFTEN: Metric = Metric {
+    name: "relaybus.deliveries.retried_often",
+    kind: Kind::Counter,
+    unit: "{delivery}",
+    description: "Retries that were scheduled after a delivery's tenth or a later attempt",
     attributes: &[SYSTEM, DESTINATION, HANDLER, ERROR_TYPE],
 };
 /// The number of deliveries that were moved to the dead-letter queue.

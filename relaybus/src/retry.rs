@@ -8,8 +8,8 @@ use crate::error::{Error, Result};
 
 /// How many times a failed delivery is attempted, and how long it waits between attempts.
 ///
-/// The default is 10 attempts. The backoff starts at 1 second and doubles after each failure, up to 10 minutes. The
-/// actual delay is a random time between zero and the backoff (full jitter).
+/// The default is 80 attempts, which last for more than a day. The backoff starts at 1 second and doubles after each
+/// failure, up to an hour. The actual delay is a random time between zero and the backoff (full jitter).
 ///
 /// ```
 /// use std::time::Duration;
@@ -17,12 +17,13 @@ use crate::error::{Error, Result};
 /// let policy = RetryPolicy { attempts: Some(5), ..RetryPolicy::default() };
 /// assert_eq!(policy.ceiling(1), Duration::from_secs(1));
 /// assert_eq!(policy.ceiling(3), Duration::from_secs(4));
-/// assert_eq!(policy.ceiling(1000), Duration::from_secs(600));
+/// assert_eq!(policy.ceiling(1000), Duration::from_secs(3_600));
 /// ```
 #[doc(alias("backoff", "jitter"))]
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct RetryPolicy {
-    /// The maximum number of attempts, including the first. `None` retries forever.
+    /// The maximum number of attempts, including the first. `None` retries forever. Ten worker crashes in a row use up
+    /// any limit.
     ///
     /// Lower this limit only while few deliveries are waiting for a retry. Normally, a delivery can be pending with no
     /// attempts left only if its worker crashed. So if a waiting delivery has used exactly as many attempts as the new
@@ -39,13 +40,13 @@ pub struct RetryPolicy {
 }
 
 /// The default attempt limit of a handler.
-pub const DEFAULT_ATTEMPTS: u32 = 10;
+pub const DEFAULT_ATTEMPTS: u32 = 80;
 /// The default for [`RetryPolicy::initial_delay`].
 pub const DEFAULT_INITIAL_DELAY: Duration = Duration::from_secs(1);
 /// The default for [`RetryPolicy::factor`].
 pub const DEFAULT_FACTOR: f64 = 2.0;
 /// The default for [`RetryPolicy::max_delay`] for handlers.
-pub const DEFAULT_MAX_DELAY: Duration = Duration::from_secs(600);
+pub const DEFAULT_MAX_DELAY: Duration = Duration::from_secs(3_600);
 /// The default for [`RetryPolicy::max_delay`] for routes.
 pub const DEFAULT_ROUTE_MAX_DELAY: Duration = Duration::from_secs(300);
 

@@ -90,6 +90,12 @@ const SEEDS_OF_A_MUTATION: u64 = 60;
 fn each_deliberately_planted_bug_is_detected() {
     for mutation in Mutation::ALL {
         let noticed = first(0..SEEDS_OF_A_MUTATION, |seed| {
+            // Only these seeds have a worker whose calls all fail.
+            let seed = if mutation == Mutation::HideWorkers {
+                6 + 21 * seed
+            } else {
+                seed
+            };
             simulate(seed, mutation)
                 .violation
                 .map(|(rule, text)| format!("seed {seed}: {rule}: {text}"))

@@ -132,7 +132,8 @@ async fn announce(
 /// The largest payload that `archive` accepts, in bytes.
 pub const ARCHIVE_LIMIT: usize = 8_000;
 
-#[consumer(Other, id = "archive", transactional)]
+// The archived events are independent, so a rejected one need not block its repository.
+#[consumer(Other, id = "archive", transactional, on_dead = "release")]
 async fn archive(event: &Other, ledger: Ledger, tx: &mut AnyTransaction) -> Result {
     let bytes = event.payload.len();
     if bytes > ARCHIVE_LIMIT {

@@ -6,7 +6,7 @@ use std::{env, io};
 use axum::extract::State;
 use axum::http::StatusCode;
 use axum::routing::get;
-use relaybus::{BoxError, RelayBus, RetryPolicy, clock::parse_duration};
+use relaybus::{BoxError, RelayBus, clock::parse_duration};
 use shop::Store;
 use shop::handlers::fulfilment;
 use shop::metrics::Metrics;
@@ -43,19 +43,11 @@ async fn main() -> Result<(), BoxError> {
         mail_url: setting("MAIL_URL", "http://127.0.0.1:3001/mails"),
         warehouse_url: setting("WAREHOUSE_URL", "http://127.0.0.1:3001/parcels"),
     };
-    // Retries for about 34 hours. The default policy gives up within nine minutes.
-    let retry: RetryPolicy = RetryPolicy {
-        attempts: Some(80),
-        max_delay: Duration::from_hours(1),
-        ..RetryPolicy::default()
-    };
-    // The commit or image tag. Unless it changes with each deployment, an old worker dead-letters new payloads.
     let version = setting("APP_VERSION", "development");
     let metrics = Metrics::new(&version)?;
     let builder = RelayBus::builder(store)
         .source("shop")
         .version(version)
-        .retry(retry)
         .observer(metrics.observer())
         .backlog_interval("30s")
         .module::<fulfilment>()

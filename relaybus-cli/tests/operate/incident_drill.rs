@@ -284,10 +284,14 @@ fn service(store: impl EventStore, world: &Arc<World>, search: &str) -> RelayBus
         .source("orders")
         .version("2.14.0")
         .dispatcher(DispatcherOptions::default().poll_interval("200ms"))
-        .handler(invoice.retry(RetryOverrides {
-            attempts: Some(Attempts::Limited(1)),
-            ..RetryOverrides::NONE
-        }))
+        .handler(
+            invoice
+                .on_dead(relaybus::OnDead::Release)
+                .retry(RetryOverrides {
+                    attempts: Some(Attempts::Limited(1)),
+                    ..RetryOverrides::NONE
+                }),
+        )
         .handler(sync.retry(RetryOverrides {
             initial_delay: long,
             max_delay: long,

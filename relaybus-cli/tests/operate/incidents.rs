@@ -54,6 +54,7 @@ fn refusing(id: &str) -> Handler {
     Handler::new(id, |event: Envelope<Due>, _| async move {
         Err::<(), _>(Error::non_retryable(event.payload.error))
     })
+    .on_dead(relaybus::OnDead::Release)
 }
 
 fn view(evening: &Evening, handler: &str) -> HandlerView {

@@ -10,7 +10,7 @@ use relaybus::clock::Clock;
 use relaybus::recurring::{Cron, Recurring};
 use relaybus::store::timers::TimerWrite;
 use relaybus::store::{EventStore, StoreTransaction, TransactionOptions};
-use relaybus::{Backfill, Envelope, Error, Handler, OnDead, RelayBus, Route};
+use relaybus::{Backfill, Envelope, Error, Handler, RelayBus, Route};
 use relaybus_testing::InMemoryBroker;
 use relaybus_testing::fault::{Fault, FaultPlan, Op};
 
@@ -187,7 +187,7 @@ async fn a_stopped_bus_alerts_although_its_process_lives_on() {
 async fn a_paused_handler_and_a_blocked_key_raise_separate_alerts() {
     let mut service = Service::new();
     let builder = service.process().handler(taking("mail", 1));
-    let bus = start(builder, rejecting("ship").on_dead(OnDead::Park)).await;
+    let bus = start(builder, rejecting("ship")).await;
     bus.publish_detached(Placed {}).key("a").await.unwrap();
     service.pass_minutes(1).await;
     let handler = HandlerId::from_static("mail");
@@ -196,6 +196,24 @@ async fn a_paused_handler_and_a_blocked_key_raise_separate_alerts() {
     bus.publish_detached(Placed {}).key("a").await.unwrap();
     service.pass_minutes(13).await;
     service.expect_alerts(&[(STALE, "mail"), (STALE, "ship"), (DEAD, "ship")]);
+    service.verify();
+}
+
+#[tokio::test(start_paused = true)]
+async fn one_failing_event_among_healthy_ones_alerts() {
+    let mut service = Service::new();
+    let ship = Handler::new("ship", |event: Envelope<Placed>, _| {
+        std::future::ready(event.key.map_or(Ok(()), |_| Err("no such address")))
+    });
+    let bus = start(service.process(), ship).await;
+    bus.publish_detached(Placed {}).key("a").await.unwrap();
+    for _ in 0..11 {
+        for _ in 0..20 {
+            bus.publish_detached(Placed {}).await.unwrap();
+        }
+        service.pass_minutes(1).await;
+    }
+    service.expect_alerts(&[("RelayBusDeliveryKeepsFailing", "ship")]);
     service.verify();
 }
 

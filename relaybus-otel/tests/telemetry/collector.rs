@@ -17,7 +17,7 @@ use serde_json::Value;
 use tracing::{Instrument, info_span};
 use tracing_subscriber::{filter::Targets, prelude::*};
 
-use crate::bad_day::{Invoiced, Placed, live_through_and};
+use crate::bad_day::{Invoiced, Placed, clock, live_through_and, pass};
 
 #[test]
 fn every_metric_reaches_the_collector() {
@@ -29,6 +29,7 @@ fn every_metric_reaches_the_collector() {
         .with_periodic_exporter(exporter.build().unwrap())
         .build();
     let telemetry = Telemetry::global().meter_provider(&meters);
+    keep_failing(&telemetry);
     live_through_and(&telemetry, || meters.force_flush().unwrap());
     let metrics = received(&collector, ["resourceMetrics", "scopeMetrics", "metrics"]);
     let arrived = metrics
@@ -38,6 +39,22 @@ fn every_metric_reaches_the_collector() {
         .iter()
         .map(|metric| (metric.name, metric.unit));
     assert_eq!(BTreeSet::from_iter(arrived), BTreeSet::from_iter(declared));
+}
+
+/// Lets one delivery fail more than ten times.
+#[tokio::main(flavor = "current_thread", start_paused = true)]
+async fn keep_failing(telemetry: &Telemetry) {
+    let fails = async |_: Envelope<Placed>, _| Err::<(), _>("the bank does not answer");
+    let builder = RelayBus::builder(relaybus::MemoryStore::new()).clock(clock());
+    let builder = builder.observer(telemetry.observer());
+    let bus = builder
+        .handler(Handler::new("fails", fails))
+        .build()
+        .unwrap();
+    bus.start().await.unwrap();
+    bus.publish_detached(Placed {}).await.unwrap();
+    pass(600).await;
+    bus.stop().await.unwrap();
 }
 
 #[test]

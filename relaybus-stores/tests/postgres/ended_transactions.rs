@@ -124,7 +124,7 @@ async fn a_handler_that_ends_its_transaction_gets_an_error() {
     for (sql, effects) in endings {
         let schema = Schema::new();
         let store = store(&schema).await;
-        let bus = bus(&store, 1, &Arc::default());
+        let bus = bus(&store, 80, &Arc::default());
         bus.publish_detached(asked(sql)).await.unwrap();
         bus.drain().await.unwrap();
         let (attempts, error) = dead_letter(&bus).await;

@@ -6,7 +6,8 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use relaybus::store::{
-    CommitRequest, DeliveryQuery, EventStore, HandleOf, StoreTransaction, TransactionOptions,
+    CommitRequest, DeliveryQuery, DeliveryStatus, EventStore, HandleOf, StoreTransaction,
+    TransactionOptions,
 };
 use relaybus::{Event, EventBatch, RelayBus, consumer, handlers};
 use relaybus_stores::PostgresStore;
@@ -40,7 +41,13 @@ async fn perform(event: &Scripted, tx: &mut PgConnection) -> sqlx::Result<()> {
     Ok(())
 }
 
-#[consumer(Scripted, id = "alone", transactional, retry(attempts = 1))]
+#[consumer(
+    Scripted,
+    id = "alone",
+    transactional,
+    retry(attempts = 1),
+    on_dead = "release"
+)]
 async fn alone(event: &Scripted, tx: &mut PgConnection) -> sqlx::Result<()> {
     perform(event, tx).await
 }
@@ -50,10 +57,21 @@ async fn alone(event: &Scripted, tx: &mut PgConnection) -> sqlx::Result<()> {
     id = "sharing",
     transactional,
     batch = 10,
-    retry(attempts = 1)
+    retry(attempts = 1),
+    on_dead = "release"
 )]
 async fn sharing(event: &Scripted, tx: &mut PgConnection) -> sqlx::Result<()> {
     perform(event, tx).await
+}
+
+#[consumer(Scripted, id = "by_default", transactional)]
+async fn by_default(event: &Scripted, tx: &mut PgConnection) -> sqlx::Result<()> {
+    perform(event, tx).await
+}
+
+#[consumer(Scripted, id = "all_at_once", transactional, batch = 10)]
+async fn all_at_once(events: &[Scripted], tx: &mut PgConnection) -> sqlx::Result<()> {
+    perform(&events[0], tx).await
 }
 
 fn options(schema: &Schema) -> PgConnectOptions {
@@ -121,17 +139,13 @@ async fn the_after_release_hook_of_a_supplied_pool_runs_between_events() {
 #[tokio::test]
 async fn a_handler_cannot_write_after_ending_its_transaction() {
     for end in [CANCELLED, "ROLLBACK", "COMMIT"] {
-        let (schema, warnings) = (Schema::new(), Warnings::collect());
+        let schema = Schema::new();
         let store = open(PostgresStore::with_options(options(&schema)), &schema).await;
         // The first event runs in a new transaction. The third runs in a transaction that the second event's commit
         // began.
         let scripts: [&[&str]; 4] = [&[end, WRITE], &[WRITE], &[end, WRITE], &[WRITE]];
         let (rows, errors) = handle(store, false, &scripts).await;
-        assert_eq!(
-            (rows, errors.len(), warnings.count("ended early")),
-            (2, 2, 2),
-            "{end}"
-        );
+        assert_eq!((rows, errors.len()), (2, 2), "{end}");
         assert!(
             errors
                 .iter()
@@ -171,15 +185,50 @@ async fn a_savepoint_costs_no_attempt_when_events_share_a_transaction() {
 }
 
 #[tokio::test]
-async fn a_warning_is_logged_if_a_handler_commits_manually_and_then_fails() {
-    let (schema, warnings) = (Schema::new(), Warnings::collect());
-    let pool = PgPoolOptions::new().connect_lazy_with(options(&schema));
-    let store = open(PostgresStore::with_pool(pool), &schema).await;
-    let (rows, errors) = handle(store, false, &[&["COMMIT", WRITE, "SELECT 1 / 0"]]).await;
-    assert_eq!(
-        (rows, errors.len(), warnings.count("ended early")),
-        (1, 1, 1)
-    );
+async fn a_handler_that_ends_its_transaction_is_retried_only_if_no_write_can_have_committed() {
+    for (is_supplied, steps, rows, status) in [
+        (
+            true,
+            ["COMMIT", WRITE, "SELECT 1 / 0"],
+            1,
+            DeliveryStatus::Dead,
+        ),
+        (
+            true,
+            [CANCELLED, WRITE, "SELECT 1"],
+            1,
+            DeliveryStatus::Dead,
+        ),
+        (false, [WRITE, "COMMIT", WRITE], 1, DeliveryStatus::Dead),
+        (false, [WRITE, CANCELLED, WRITE], 0, DeliveryStatus::Pending),
+    ] {
+        for handlers in [handlers![by_default], handlers![all_at_once]] {
+            let schema = Schema::new();
+            let store = match is_supplied {
+                true => PostgresStore::with_pool(
+                    PgPoolOptions::new().connect_lazy_with(options(&schema)),
+                ),
+                false => PostgresStore::with_options(options(&schema)),
+            };
+            let builder = RelayBus::builder(open(store, &schema).await);
+            let bus = builder.handlers(handlers).build().unwrap();
+            let events = [(); 2].map(|()| Scripted {
+                key: "k".to_owned(),
+                steps: steps.map(str::to_owned).into(),
+            });
+            bus.publish_all_detached(events).await.unwrap();
+            bus.drain().await.unwrap();
+            let count = sqlx::query_scalar::<_, i64>("SELECT count(*) FROM effects");
+            let stored = count.fetch_one(bus.store().pool()).await.unwrap();
+            let left = bus.list_deliveries(&DeliveryQuery::all()).await.unwrap();
+            assert_eq!(
+                (stored, left.deliveries[0].status),
+                (rows, status),
+                "{steps:?}"
+            );
+            bus.stop().await.unwrap();
+        }
+    }
 }
 
 #[tokio::test]

@@ -98,7 +98,7 @@ fn bus(store: PostgresStore, options: DispatcherOptions) -> (RelayBus<PostgresSt
     let bus = RelayBus::builder(store)
         .dispatcher(options)
         .observer(Arc::new(seen.clone()))
-        .handler(handler);
+        .handler(handler.on_dead(relaybus::OnDead::Release));
     (bus.build().unwrap(), seen)
 }
 

@@ -70,12 +70,12 @@ async fn run(factory: &impl StoreFactory, fails: [bool; 2]) -> (Arc<Record>, u64
             std::future::ready(result)
         });
         let retry = RetryPolicy {
+            attempts: Some(ATTEMPTS as u32),
             max_delay: Duration::from_millis(400),
             initial_delay: Duration::from_millis(400),
             ..RetryPolicy::default()
         };
-        // Setting a version makes the worker store its status report before `start` returns.
-        let builder = RelayBus::builder(store).version("1").dispatcher(options());
+        let builder = RelayBus::builder(store).dispatcher(options());
         let builder = builder.retry(retry).observer(record.clone()).handler(jobs);
         buses.push(builder.build().unwrap());
         buses[number].start().await.unwrap();

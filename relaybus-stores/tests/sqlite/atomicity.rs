@@ -139,7 +139,14 @@ async fn a_publish_is_rejected_after_raw_sql_ended_the_applications_transaction(
     assert_eq!(rows_and_events(&fixture.store).await, (0, 0));
 }
 
-#[consumer(Placed, id = "shared", transactional, batch = 10, retry(attempts = 1))]
+#[consumer(
+    Placed,
+    id = "shared",
+    transactional,
+    batch = 10,
+    retry(attempts = 1),
+    on_dead = "release"
+)]
 async fn shared(event: &Placed, tx: &mut SqliteConnection) -> Fallible {
     tx.execute(ORDER).await?;
     if let Some(way) = event.way {
@@ -148,7 +155,14 @@ async fn shared(event: &Placed, tx: &mut SqliteConnection) -> Fallible {
     Ok(())
 }
 
-#[consumer(Placed, id = "bulk", transactional, batch = 10, retry(attempts = 1))]
+#[consumer(
+    Placed,
+    id = "bulk",
+    transactional,
+    batch = 10,
+    retry(attempts = 1),
+    on_dead = "release"
+)]
 async fn bulk(events: &[Placed], tx: &mut SqliteConnection) -> Fallible {
     for event in events {
         shared(event, tx).await?;

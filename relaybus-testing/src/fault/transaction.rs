@@ -90,6 +90,10 @@ impl<T: StoreTransaction> StoreTransaction for FaultyTransaction<T> {
         self.inner.__until_lost()
     }
 
+    fn __is_rolled_back(&self) -> bool {
+        self.inner.__is_rolled_back()
+    }
+
     fn is_lost(&self) -> bool {
         self.inner.is_lost()
     }

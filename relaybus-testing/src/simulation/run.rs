@@ -36,8 +36,8 @@ type Inner = BoxCloneSyncService<HandlerCall, (), Error>;
 pub struct Run(Arc<Mutex<Calls>>);
 
 impl Run {
-    /// Adds the layer that injects faults, and sets the dispatcher's concurrency to 1. Call
-    /// this last before `build`, and do not start the bus.
+    /// Adds the layer that injects faults, and sets the dispatcher's concurrency to 1. If the bus has the default retry
+    /// policy, it also lowers the attempt limit to ten. Call this last before `build`, and do not start the bus.
     pub fn attach<S: EventStore>(&self, builder: RelayBusBuilder<S>) -> RelayBusBuilder<S> {
         let layer = layer_fn(|inner: Inner| {
             let run: Self = self.clone();
@@ -133,7 +133,11 @@ impl Run {
             Err(_) => {}
         }
         self.calls().waits.record_attempt(&ids);
-        result
+        // The bus would wait in real time for a worker that can decode the payload.
+        result.map_err(|error| match error {
+            Error::EventValidation { .. } => Error::non_retryable(error.to_string()),
+            error => error,
+        })
     }
 
     async fn until_abandoned(&self, handler: impl Future<Output = Result>) -> Result {

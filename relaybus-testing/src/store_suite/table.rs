@@ -294,6 +294,7 @@ macro_rules! store_cases {
                 every_unerased_event_is_listed_once
                 erasing_races_with_a_new_delivery
                 a_parked_key_waits_until_its_dead_letter_is_requeued
+                a_dead_letter_that_may_not_park_releases_its_key
                 a_parked_dead_letter_is_counted_as_dead_and_never_purged
                 a_parked_dead_letter_blocks_only_later_deliveries
                 a_hand_over_keeps_a_key_parked

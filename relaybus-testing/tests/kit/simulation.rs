@@ -179,3 +179,34 @@ async fn a_simulated_drain_retries_a_postponed_delivery_while_another_waits_for_
         .await
         .unwrap();
 }
+
+#[tokio::test]
+async fn a_simulation_ends_soon_although_events_always_fail_or_cannot_be_decoded() {
+    #[derive(Event, serde::Serialize, serde::Deserialize)]
+    #[event("mail.requested.v1")]
+    struct Addressed {
+        to: String,
+    }
+    let scenario = async |run: &Run| {
+        let calls = Arc::new(AtomicUsize::default());
+        let counted = calls.clone();
+        let fails = Handler::new("fails", move |_: Envelope<Requested>, _| {
+            counted.fetch_add(1, SeqCst);
+            std::future::ready(Err::<(), _>("the mail server is down"))
+        });
+        let misreads = Handler::new("misreads", async |_: Envelope<Addressed>, _| {});
+        let builder = RelayBus::builder(MemoryStore::new());
+        let bus = run
+            .attach(builder.handler(fails).handler(misreads))
+            .build()?;
+        bus.publish_detached(Requested {}).await?;
+        run.drain(&bus).await?;
+        assert_eq!((calls.load(SeqCst), bus.statistics().await?.dead), (10, 2));
+        Ok(())
+    };
+    Simulation::new()
+        .random_runs(0)
+        .check(scenario)
+        .await
+        .unwrap();
+}

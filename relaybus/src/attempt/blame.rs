@@ -10,6 +10,7 @@
 //! | The transaction conflicted with another | Runs the first half, one batch at a time: see `Batching` |
 //! | A call for several events was postponed, or rate limited for all of their tenants | Applies that to all of them, because smaller calls would not help |
 //! | A shared transaction ended early, could not be protected, or kept a savepoint | Runs one event per transaction for a while: see `Batching` |
+//! | A call for several events ended its transaction, and may have written | Dead-letters all of them, because smaller calls would repeat the writes |
 //! | A route's request failed | Charges the first event that the broker has not confirmed |
 
 use super::outcome::Ending;
@@ -86,6 +87,7 @@ pub(super) fn effect(
             );
             Effect::RetriesWith(1)
         }
+        Ending::Failed(_) if progress.may_have_written => Effect::Ends(given),
         Ending::Failed(_) if progress.is_in_last => Effect::RetriesWith(given - 1),
         Ending::Failed(error) if delays_all(error, deliveries) => Effect::Ends(given),
         Ending::Failed(_) | Ending::Broken(_) | Ending::LeaseLost => Effect::RetriesWith(half),

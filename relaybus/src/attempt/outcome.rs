@@ -44,6 +44,8 @@ pub(crate) struct Failure {
     /// The handler did not run, because crashes had used up the attempts, it does not accept the event type, or the
     /// payload was erased.
     pub(super) never_ran: bool,
+    /// The handler does not take the event's type, so the later events of its key do not depend on it.
+    pub(super) is_unwanted: bool,
     /// Set if the delivery is left to another worker. It is postponed for this long, without an attempt.
     pub(super) left_for: Option<(Successor, Duration)>,
     /// The error that such a delivery keeps in the store instead of `info`, as JSON.
@@ -75,6 +77,7 @@ impl Failure {
             info: ErrorInfo::of(error),
             is_retryable: error.is_retryable(),
             never_ran,
+            is_unwanted: matches!(error, Error::EventTypeMismatch { .. }),
             left_for: None,
             stored_error: None,
             fault: None,
@@ -91,6 +94,12 @@ impl Failure {
             left_for: Some((successor, wait)),
             ..Self::of(&Error::lifecycle(message))
         }
+    }
+
+    /// Dead-letters the delivery, because its transaction has ended early and a retry could repeat its writes.
+    pub(super) fn forbid_retry(&mut self) {
+        (self.is_retryable, self.fault, self.wait) = (false, None, None);
+        self.info.message.insert_str(0, MAY_HAVE_WRITTEN);
     }
 
     pub(super) fn kept(error: Error, store: &AnyStore) -> Self {
@@ -202,6 +211,9 @@ pub(crate) struct Outcome {
 /// Precedes the error of an attempt whose transaction the database has aborted.
 const ABORTED: &str = "the database aborted the handler's transaction, which may have exceeded the server's time limit \
     (`transactionLifetimeLimitSeconds` on MongoDB) or ignored a failed operation: ";
+
+/// Precedes the error of an attempt whose writes may have committed without its completion.
+const MAY_HAVE_WRITTEN: &str = "some of the handler's writes may have committed, so check them before you requeue the delivery: ";
 
 /// Returns the database fault that caused a handler's error, if any. A non-retryable error is never treated as a
 /// database fault, so it is still dead-lettered.

@@ -27,6 +27,8 @@ use crate::trace;
 
 /// How long a delivery is postponed when only another version of its handler can take its event.
 const SUCCESSOR_WAIT: Duration = Duration::from_secs(5);
+/// For this long after an event was stored, attempts that cannot decode it do not count.
+const DEPLOYMENT_TIME: Duration = Duration::from_secs(600);
 /// What observers learn about a retry that is left to another worker.
 const LEFT_TO_ANOTHER: &str = "all recent calls of the handler have failed on this worker, so it leaves the retry to another worker: check this worker's earlier errors";
 
@@ -163,23 +165,13 @@ impl Runner<'_> {
         Failure::kept(error, &self.engine.store)
     }
 
-    /// Turns the failure to decode a payload into a postponement, if a newer worker may be able to.
-    async fn wait_for_newer_worker(&self, failure: &mut Failure) {
-        // If the store cannot tell, the delivery waits too.
-        if self
-            .engine
-            .is_being_replaced(&self.spec.id)
-            .await
-            .unwrap_or(true)
-        {
-            *failure = Failure::for_another_worker(
-                Successor::OtherVersion,
-                SUCCESSOR_WAIT,
-                format!(
-                    "the delivery waits for a worker of another version, because this one cannot read it: {}",
-                    failure.info.message
-                ),
-            );
+    /// Makes the failure to decode a payload retryable. While the event is new, it may come from a deployment that is
+    /// still replacing this worker, so the attempt does not count.
+    fn retry_undecodable(&self, claimed: &Claimed, failure: &mut Failure) {
+        let age = self.engine.now().since(claimed.stored_at);
+        failure.is_retryable = true;
+        if age < DEPLOYMENT_TIME {
+            failure.left_for = Some((Successor::OtherVersion, SUCCESSOR_WAIT.max(age / 4)));
         }
     }
 
@@ -235,8 +227,12 @@ impl Runner<'_> {
         let is_undecodable = !spec.kind.is_route()
             && matches!(&ending, Ending::Failed(Error::EventValidation { event_type: own, .. }) if own == event_type);
         let mut ending: Ending = ending.kept(&engine.store);
-        if is_undecodable && let Ending::Failed(failure) = &mut ending {
-            Box::pin(self.wait_for_newer_worker(failure)).await;
+        if let Ending::Failed(failure) = &mut ending {
+            if progress.may_have_written {
+                failure.forbid_retry();
+            } else if is_undecodable {
+                self.retry_undecodable(&deliveries[0], failure);
+            }
         }
         if confirmed < count {
             // The rest of a route's run needs no endings, because it is released.

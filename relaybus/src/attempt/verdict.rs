@@ -7,7 +7,7 @@
 //! | Failed because of the database | Is retried later, and a limited number of such attempts are not counted: see `uncharged` |
 //! | Was postponed by the handler | Is retried after the handler's delay, and no attempt is counted |
 //! | Met a rate limit | Waits for the limit to end, and no attempt is counted |
-//! | Has an event type that only another running worker takes, or a payload that a newer one may decode | Is retried later, and no attempt is counted |
+//! | Has an event type that only another running worker takes, or a new payload that this worker cannot decode | Is retried later, and no attempt is counted |
 //! | Is a retry on a worker whose calls all fail, while another worker's do not | Is retried later, and no attempt is counted |
 //! | Lost its lease | Is treated like a database failure, because the session may still be alive and must then settle it |
 //! | Was cancelled by a shutdown, or could not be made | Is released unchanged |
@@ -22,7 +22,7 @@ use super::uncharged::Uncharged;
 use crate::clock::Timestamp;
 use crate::engine::{HandlerSpec, Kind};
 use crate::error::{Error, ErrorInfo, Wait};
-use crate::event::{EventType, Scheduling};
+use crate::event::{EventType, OrderingKey, Scheduling};
 use crate::store::queues::QueueId;
 use crate::store::{Claimed, Lease, RateLimit, StoreFault, Verdict};
 use crate::task::Chance;
@@ -60,6 +60,8 @@ pub(crate) struct Judgement {
     pub(crate) attempt: u32,
     /// Whether the handler asked to wait, which is not a failure.
     pub(crate) is_requested: bool,
+    /// Whether a dead letter blocks its key, if the handler parks keys.
+    pub(crate) may_park: bool,
     /// A problem that affects the whole dispatcher.
     pub(crate) trouble: Option<Trouble>,
 }
@@ -161,6 +163,7 @@ impl Judge<'_> {
                 None => (failure.fault == Some(StoreFault::Conflict)).then_some(Trouble::Conflict),
             },
             is_requested: false,
+            may_park: false,
         }
     }
 
@@ -195,6 +198,7 @@ impl Judge<'_> {
             attempt: claimed.attempts.saturating_add(1),
             trouble,
             is_requested: true,
+            may_park: false,
         }
     }
 
@@ -213,6 +217,7 @@ impl Judge<'_> {
                 attempt,
                 trouble: None,
                 is_requested: false,
+                may_park: false,
             };
         }
         Judgement {
@@ -228,6 +233,7 @@ impl Judge<'_> {
             },
             trouble: None,
             is_requested: false,
+            may_park: !failure.is_unwanted && !has_key_of_schedule(claimed),
         }
     }
 
@@ -235,6 +241,13 @@ impl Judge<'_> {
     fn free_wait(&self, lease: &Lease, fault: StoreFault) -> Option<Duration> {
         self.uncharged.wait(lease, fault, (self.monotonic)())
     }
+}
+
+/// Whether the event is a tick with its schedule's implicit key, with which its id begins. That key only keeps the ticks
+/// from overlapping.
+fn has_key_of_schedule(claimed: &Claimed) -> bool {
+    let key = claimed.lease.key.as_ref().map_or("", OrderingKey::as_str);
+    key.starts_with("recurring:") && claimed.event.id.as_str().starts_with(key)
 }
 
 /// The verdict on a delivery that a rate limit holds back.
@@ -261,6 +274,7 @@ fn released(claimed: &Claimed, trouble: Option<Trouble>) -> Judgement {
         attempt: claimed.attempts.saturating_add(1),
         trouble,
         is_requested: false,
+        may_park: false,
     }
 }
 

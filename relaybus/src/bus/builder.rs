@@ -164,8 +164,8 @@ impl<S: EventStore> RelayBusBuilder<S> {
         self
     }
 
-    /// Sets the default retry policy for handlers. Defaults to 10 attempts, with a backoff that starts at 1 second and
-    /// doubles up to 10 minutes. Each delay is a random time between zero and the backoff (full jitter).
+    /// Sets the default retry policy for handlers. Defaults to 80 attempts, with a backoff that starts at 1 second and
+    /// doubles up to an hour. Each delay is a random time between zero and the backoff (full jitter).
     pub fn retry(mut self, retry: RetryPolicy) -> Self {
         self.retry = retry;
         self
@@ -372,9 +372,6 @@ impl<S: EventStore> RelayBusBuilder<S> {
     /// Sets the version of this service. Use a value that changes with each deployment, such as the commit or the
     /// image tag. The admin tools show it next to each worker, and the dashboard's charts mark when each version
     /// started. Defaults to none.
-    ///
-    /// For ten minutes after a worker with another version has started, this worker postpones a payload that it cannot
-    /// decode instead of dead-lettering it. See [Changing events and handlers](crate::docs::changing).
     pub fn version(mut self, version: impl Into<String>) -> Self {
         self.options.version = Some(version.into());
         self
@@ -454,7 +451,7 @@ impl<S: EventStore> RelayBusBuilder<S> {
     /// the store every ten seconds, where [`Admin`](crate::admin::Admin) reads them. Defaults to true.
     ///
     /// Workers also read each other's reports. **Without them, healthy events can become dead letters**: a broken worker
-    /// does not pass its retries on, and an old worker does not leave a payload that it cannot decode to a newer one.
+    /// does not pass its retries on, and an old worker does not leave a new event type to a newer one, unless that has subscribed.
     #[doc(alias = "metrics")]
     pub fn reports(mut self, reports: bool) -> Self {
         self.options.reports = reports;
@@ -513,6 +510,10 @@ impl<S: EventStore> RelayBusBuilder<S> {
     #[doc(hidden)]
     pub fn __one_at_a_time(mut self) -> Self {
         self.options.dispatcher = self.options.dispatcher.concurrency(1).sessions(1);
+        // A simulation repeats its scenario for every attempt that can fail.
+        if self.retry == RetryPolicy::default() {
+            self.retry.attempts = Some(10);
+        }
         self
     }
 }

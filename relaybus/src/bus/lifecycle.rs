@@ -394,7 +394,6 @@ impl Lifecycle {
         let capabilities = engine.store.capabilities();
         warnings::warn_about_copied_type_names(engine);
         warnings::warn_about_copied_former_names(engine);
-        warnings::warn_about_parking_without_keys(engine);
         warnings::warn_about_connections(engine, capabilities);
         // `setup` logs missing indexes itself. Only `status` then shows the other problems.
         if !engine.options.setup_store {

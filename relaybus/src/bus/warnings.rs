@@ -96,18 +96,6 @@ pub(super) fn warn_about_copied_former_names(engine: &Engine) {
     }
 }
 
-/// Only a key can be parked. This is not an error, because a publisher can still set a key on each event.
-pub(super) fn warn_about_parking_without_keys(engine: &Engine) {
-    for spec in engine.handlers.by_id.values() {
-        if spec.parks() && spec.types.iter().all(|taken| taken.is_keyless) {
-            tracing::warn!(
-                handler = %Escaped(&spec.id),
-                "a handler sets `on_dead` to `park`, but none of its event types declares an ordering key, and a dead letter without a key blocks nothing: add `key = ..` to `#[event]`, unless every publisher sets a key itself"
-            );
-        }
-    }
-}
-
 /// Handlers whose transactions wait for each other hold their slots meanwhile, and everybody else
 /// waits for those.
 pub(super) fn warn_about_connections(engine: &Engine, capabilities: Capabilities) {

@@ -69,7 +69,7 @@ impl Route {
             destination: None,
             retry: RetryOverrides::NONE,
             timeout: DEFAULT_ROUTE_TIMEOUT,
-            on_dead: OnDead::Release,
+            on_dead: OnDead::Park,
             wire: Vec::new(),
         }
     }
@@ -95,7 +95,7 @@ impl<C: Catalog> CatalogRoute<C> {
         self
     }
 
-    /// Sets whether a dead letter blocks the later events of its ordering key. Defaults to [`OnDead::Release`].
+    /// Sets whether a dead letter blocks the later events of its ordering key. Defaults to [`OnDead::Park`].
     pub fn on_dead(mut self, on_dead: OnDead) -> Self {
         self.on_dead = on_dead;
         self

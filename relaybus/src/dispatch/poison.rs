@@ -1,7 +1,7 @@
 //! Isolates suspected poison messages: deliveries whose attempts were all used up by worker crashes.
 //!
 //! A takeover counts an attempt for every delivery that may have been running, so an event that crashes its process
-//! uses up the attempts of the deliveries that run beside it too. When those attempts are gone, the dispatcher cannot
+//! uses up the attempts of the deliveries that run beside it too. Ten crashes in a row use up all of them. The dispatcher then cannot
 //! know which delivery caused the crashes. It therefore gives each one a last attempt in isolation, while nothing else
 //! runs in the process. A delivery that crashes the process even then is dead-lettered without running again. A handler
 //! with a limit of one attempt never gets the extra attempt, because that limit promises at most one start, unless it has
@@ -19,7 +19,7 @@
 //! # Edge cases
 //!
 //! - *The process dies while it waits*: no session holds the suspect, so no attempt is counted for it.
-//! - *The process dies before the release*: the session held more than the suspect, so [`AfterCrash::counts`] spares it.
+//! - *The process dies before the release*: the session held more than the suspect, so [`AfterCrash::charge`] spares it.
 //! - *A handler runs for a long time*: neither the wait nor the isolated attempt pauses claiming for longer than one
 //!   lease duration. After that, the suspect and other deliveries run side by side.
 //! - *There are many suspects, or slow ones*: after a long pause in claiming, the whole process claims normally for an
@@ -30,7 +30,7 @@
 //! - *Another worker claims the suspect meanwhile*: that worker isolates it instead.
 //! - *The process has several dispatchers*: see `process_dispatchers`.
 //!
-//! [`AfterCrash::counts`]: crate::store::AfterCrash::counts
+//! [`AfterCrash::charge`]: crate::store::AfterCrash::charge
 
 use std::collections::VecDeque;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! Finds out whether another running worker takes an event type or a payload that this bus does not take. That happens during
+//! Finds out whether another running worker takes an event type that this bus does not take. That happens during
 //! a rolling deployment, and the event must then be kept for the other worker. It also finds out whether a handler that
 //! is failing here works elsewhere.
 
@@ -16,8 +16,6 @@ use crate::store::{EventStore, MAX_PAGE};
 
 /// A worker counts as running for this long after it has reported.
 const RUNNING: Duration = MINUTE;
-/// A deployment counts as under way for this long after one of its workers has started.
-const DEPLOYING: Duration = MINUTE.saturating_mul(10);
 
 impl Engine {
     /// Whether a running worker has a version of `handler` that takes `event_type`.
@@ -42,24 +40,6 @@ impl Engine {
         let workers = self.running_workers().await?;
         let mut reports = workers.iter().filter_map(|one| one.handlers.get(handler));
         Ok(reports.any(|report| report.policy.events.contains(event_type)))
-    }
-
-    /// Whether a worker with `handler` states another version, and it or this worker has started recently. The order of their
-    /// starts does not show which is newer, because an old worker can restart during a deployment.
-    pub(crate) async fn is_being_replaced(&self, handler: &HandlerId) -> Result<bool> {
-        if self.options.version.is_none() {
-            return Ok(false);
-        }
-        let workers = self.running_workers().await?;
-        let Some(own) = workers.iter().find(|one| one.id == self.worker_id()) else {
-            return Ok(false);
-        };
-        Ok(workers.iter().any(|one| {
-            one.handlers.contains_key(handler)
-                && one.version.is_some()
-                && one.version != own.version
-                && self.now().since(one.started_at.max(own.started_at)) < DEPLOYING
-        }))
     }
 
     /// If a handler is failing here, records for each handler whether another worker runs it without failing. The other

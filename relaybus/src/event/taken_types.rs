@@ -10,8 +10,6 @@ pub(crate) struct TakenType {
     pub(crate) formerly: &'static [EventType],
     /// Whether its events have a priority or a tenant. Routes ignore both, and leave this `false`.
     pub(crate) is_scheduled: bool,
-    /// Whether it declares no ordering key. This is `false` for routes and raw handlers, which keep only its name.
-    pub(crate) is_keyless: bool,
     /// `None` if only its name is known.
     pub(crate) reader: Option<PayloadReader>,
     pub(crate) rust_name: RustName,
@@ -24,7 +22,6 @@ impl TakenType {
             name,
             formerly,
             is_scheduled: false,
-            is_keyless: false,
             reader: None,
             rust_name: RustName::NONE,
         }
@@ -34,7 +31,6 @@ impl TakenType {
     pub(crate) fn handled(name: EventType, event: &HashedType) -> Self {
         Self {
             is_scheduled: event.is_scheduled,
-            is_keyless: event.reader.is_some_and(|reader| !reader.has_key),
             ..Self::routed(name, event)
         }
     }

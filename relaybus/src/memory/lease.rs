@@ -15,7 +15,7 @@
 //! each unkeyed delivery it held, and the first of each run. The followers of a run go back
 //! uncharged, but their tokens end too. What was charged may have to wait before it is due again.
 
-use super::state::{Delivery, Place, SessionRow, State, Status};
+use super::state::{Place, SessionRow, State, Status};
 use crate::clock::Timestamp;
 use crate::store::{
     AfterCrash, Lease, LeaseState, LeaseToken, SessionRequest, Settled, TurnRequest,
@@ -125,19 +125,22 @@ impl State {
     /// Ends a session, and charges what it may have started.
     pub(super) fn take_over(&mut self, victim: i64, after_crash: &AfterCrash, now: Timestamp) {
         let held = self.held_by(victim);
-        let started: Vec<bool> = held
+        let charges: Vec<u32> = held
             .iter()
             .map(|&place| {
                 let handler = &self.queues[place.queue].handler;
-                let counts = |(_, one): (_, &Delivery)| {
-                    after_crash.counts(handler, one.attempts, one.claims, held.len())
-                };
-                self.may_have_started(place) && self.delivery(place).is_some_and(counts)
+                let started = self
+                    .delivery(place)
+                    .filter(|_| self.may_have_started(place));
+                started.map_or(0, |(_, one)| {
+                    let error = one.last_error.as_deref();
+                    after_crash.charge(handler, one.attempts, one.claims, error, held.len())
+                })
             })
             .collect();
-        for (place, started) in held.into_iter().zip(started) {
-            if started {
-                self.charge(place, after_crash, now)
+        for (place, charge) in held.into_iter().zip(charges) {
+            if charge > 0 {
+                self.charge(place, charge, after_crash, now)
             } else {
                 self.give_back(place)
             }
@@ -189,14 +192,15 @@ impl State {
     }
 
     /// Ends a claim with which a worker may have died.
-    fn charge(&mut self, place: Place, after_crash: &AfterCrash, now: Timestamp) {
+    fn charge(&mut self, place: Place, charge: u32, after_crash: &AfterCrash, now: Timestamp) {
         let handler = self.queues[place.queue].handler.clone();
         let at_once = self.now.unwrap_or(Timestamp::MAX);
         self.set_status(place, Some(Status::Pending), |delivery| {
             delivery.claims += 1;
-            delivery.attempts = delivery.attempts.saturating_add(1);
+            let waits_until =
+                after_crash.due_at(&handler, delivery.attempts.saturating_add(1), now);
+            delivery.attempts = delivery.attempts.saturating_add(charge);
             delivery.rejoins = false;
-            let waits_until = after_crash.due_at(&handler, delivery.attempts, now);
             delivery.due_at = waits_until.unwrap_or(delivery.due_at.min(at_once));
         });
     }

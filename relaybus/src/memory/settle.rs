@@ -55,7 +55,7 @@ impl State {
         let settled = match self.fence_for(session, &settlement.lease) {
             Ok(place) => {
                 self.drop_behind(place);
-                let parks = self.parks(session, &settlement.lease);
+                let parks = settlement.may_park && self.parks(session, &settlement.lease);
                 self.end_claim(place, &settlement.verdict, parks, now);
                 Settled::Applied
             }

@@ -134,6 +134,10 @@ impl StoreTransaction for AnyTransaction {
         self.0.until_lost()
     }
 
+    fn __is_rolled_back(&self) -> bool {
+        self.0.is_rolled_back()
+    }
+
     fn contended_keys(&self) -> Vec<u64> {
         self.0.contended_keys()
     }
@@ -166,6 +170,7 @@ trait DynTransaction: Send {
     fn lend(&mut self, wanted: TypeId) -> Option<&mut (dyn Any + Send)>;
     fn is_lost(&self) -> bool;
     fn until_lost(&self) -> Option<BoxFuture<'static, Error>>;
+    fn is_rolled_back(&self) -> bool;
     fn contended_keys(&self) -> Vec<u64>;
     fn check_open_boxed(&mut self) -> BoxFuture<'_, Result<()>>;
     fn protect_writes_boxed(&mut self) -> BoxFuture<'_, Result<()>>;
@@ -194,6 +199,10 @@ impl<T: StoreTransaction> DynTransaction for T {
 
     fn until_lost(&self) -> Option<BoxFuture<'static, Error>> {
         self.__until_lost()
+    }
+
+    fn is_rolled_back(&self) -> bool {
+        self.__is_rolled_back()
     }
 
     fn contended_keys(&self) -> Vec<u64> {

@@ -22,6 +22,7 @@ use std::time::Duration;
 use super::admin::DeliveryId;
 use super::alarm::LeaseAlarm;
 use super::session_waker::SessionWaker;
+use super::settle::Verdict;
 use crate::clock::Timestamp;
 use crate::event::{EventId, OrderingKey};
 use crate::handler_id::HandlerId;
@@ -133,6 +134,15 @@ struct Limits {
     slots: usize,
 }
 
+/// What [`AfterCrash::mark`] adds to an error.
+#[derive(serde::Deserialize)]
+struct Mark {
+    attempts: u32,
+}
+
+/// This many crashes in a row use up a delivery's attempts, unless they are unlimited.
+const MAX_CRASHES: u32 = 10;
+
 /// A poison message that is too slow to stay isolated would crash workers forever. So every crash counts once a delivery
 /// has had this many claims without an attempt.
 const MAX_SPARED_CLAIMS: i64 = 10;
@@ -180,8 +190,24 @@ impl AfterCrash {
         self
     }
 
-    /// Returns whether a takeover counts an attempt for a delivery that may have started. `attempts` and `claims` are its
-    /// counts so far, and `held` is the number of deliveries that the dead session held.
+    /// Records in the error of a retry how many attempts the delivery has then used. Any later attempts have ended in a
+    /// crash, because a takeover leaves the error alone. `attempts` is the count before this verdict.
+    pub(crate) fn mark(mut verdict: Verdict, attempts: u32) -> Verdict {
+        let (error, attempts) = match &mut verdict {
+            Verdict::Reschedule { error, .. } => (error, attempts.saturating_add(1)),
+            Verdict::Postpone { error, .. } => (error, attempts),
+            Verdict::Bury { .. } | Verdict::Release => return verdict,
+        };
+        if let Some(fields) = error.strip_suffix('}') {
+            *error = format!("{fields},\"attempts\":{attempts}}}");
+        }
+        verdict
+    }
+
+    /// Returns how many attempts a takeover adds to a delivery that may have started. `attempts`, `claims` and `last_error`
+    /// are its stored values, and `held` is the number of deliveries that the dead session held.
+    ///
+    /// A crash normally counts as one attempt. The tenth in a row uses up all that remain.
     ///
     /// A delivery that has reached its limit runs in isolation. If its session held others too, it had not started, or
     /// it had outlasted its isolation.
@@ -189,15 +215,34 @@ impl AfterCrash {
     /// A session that claims ahead holds more deliveries than it can run, and the store cannot tell which had started. So
     /// the first claim of each is spared. Later claims are limited to one per slot.
     #[must_use]
-    pub fn counts(&self, handler: &HandlerId, attempts: u32, claims: i64, held: usize) -> bool {
-        let limits: Option<&Limits> = self.1.get(handler);
+    pub fn charge(
+        &self,
+        handler: &HandlerId,
+        attempts: u32,
+        claims: i64,
+        last_error: Option<&str>,
+        held: usize,
+    ) -> u32 {
+        let limits = self.1.get(handler);
         if claims == 0 && limits.is_some_and(|limits| held > limits.slots) {
-            return false;
+            return 0;
         }
-        let limit: Option<u32> = limits.and_then(|limits| limits.attempts);
-        held == 1
-            || limit.is_none_or(|limit| attempts < limit)
-            || claims > i64::from(attempts) + MAX_SPARED_CLAIMS
+        let Some(limit) = limits.and_then(|limits| limits.attempts) else {
+            return 1;
+        };
+        let mark = last_error.and_then(|error| serde_json::from_str::<Mark>(error).ok());
+        let crash_limit = mark
+            .map_or(0, |mark| mark.attempts)
+            .saturating_add(MAX_CRASHES);
+        if attempts >= limit {
+            let made = attempts.min(crash_limit.saturating_add(attempts - limit));
+            u32::from(held == 1 || claims > i64::from(made) + MAX_SPARED_CLAIMS)
+        } else if attempts + 1 == crash_limit {
+            // Not also beyond it: the attempts before an error without a mark were probably ordinary failures.
+            limit - attempts
+        } else {
+            1
+        }
     }
 
     /// Returns how many deliveries behind the head of each of a dead session's `runs` runs may have started. A store that
@@ -210,7 +255,7 @@ impl AfterCrash {
 
     /// Returns the retry time for a delivery whose worker crashed. Returns `None` if the retry is not delayed, in which
     /// case the delivery keeps its due time. `now` is the time at which another worker takes the delivery over.
-    /// `attempts` is the number of counted attempts, including the one that crashed.
+    /// `attempts` is the number of attempts that were counted before the crash, plus one.
     #[must_use]
     pub fn due_at(&self, handler: &HandlerId, attempts: u32, now: Timestamp) -> Option<Timestamp> {
         let delay = self.0.as_ref().filter(|_| attempts > 1)?;

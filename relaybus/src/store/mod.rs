@@ -73,7 +73,8 @@
 //! # Parked keys
 //!
 //! Invariant 4 has one exception. When a session dead-letters a keyed
-//! delivery of a handler in [`SessionRequest::parking`], the dead letter is *parked*.
+//! delivery of a handler in [`SessionRequest::parking`], the dead letter is *parked*, unless
+//! [`Settlement::may_park`] is `false`.
 //!
 //! **Invariant:** no claim returns a delivery that is later than a parked dead letter with the same handler and key.
 //! Only a requeue or a discard ends this. To a claim, a parked dead letter is an unfinished delivery that never

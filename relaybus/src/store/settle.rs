@@ -47,6 +47,9 @@ pub struct Settlement {
     /// A rate limit to store before the verdict is applied, whether or not the lease is still valid. It never shortens
     /// a stored limit. It is set only for a store with [`Capabilities::scheduling`](super::Capabilities::scheduling).
     pub rate_limit: Option<RateLimit>,
+    /// If `false`, a dead letter does not park its key, even though its handler is listed in
+    /// [`SessionRequest::parking`](super::SessionRequest::parking). Defaults to `true`.
+    pub may_park: bool,
 }
 
 impl Settlement {
@@ -59,6 +62,7 @@ impl Settlement {
             verdict,
             rest: Vec::new(),
             rate_limit: None,
+            may_park: true,
         }
     }
 }

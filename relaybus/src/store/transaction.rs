@@ -133,6 +133,12 @@ pub trait StoreTransaction: Send + Sized + 'static {
         None
     }
 
+    /// Not public API. Whether the transaction has ended early in a rollback, after which the store has rejected every write.
+    #[doc(hidden)]
+    fn __is_rolled_back(&self) -> bool {
+        false
+    }
+
     /// Returns the store's own numbers for the keys over which a publish has conflicted with other transactions. If the bus
     /// runs the transaction again, it passes them in [`TransactionOptions::contended_keys`].
     ///

@@ -49,7 +49,7 @@ impl Route {
             events: TakenTypes::default(),
             retry: RetryOverrides::NONE,
             timeout: DEFAULT_ROUTE_TIMEOUT,
-            on_dead: OnDead::Release,
+            on_dead: OnDead::Park,
             catalog: None,
             wire: Vec::new(),
         }
@@ -86,7 +86,7 @@ impl Route {
         self
     }
 
-    /// Sets whether a dead letter blocks the later events of its ordering key. Defaults to [`OnDead::Release`].
+    /// Sets whether a dead letter blocks the later events of its ordering key. Defaults to [`OnDead::Park`].
     #[must_use]
     pub fn on_dead(mut self, on_dead: OnDead) -> Self {
         self.on_dead = on_dead;

@@ -107,6 +107,7 @@ async fn events_of_one_key_with_retries_and_a_dead_letter_run_in_order() {
                     }
                 }
             })
+            .on_dead(relaybus::OnDead::Release)
             .retry(RetryOverrides {
                 initial_delay: Some(Duration::from_millis(1)),
                 max_delay: Some(Duration::from_millis(2)),

@@ -208,7 +208,13 @@ async fn waiting_for_a_global_rate_limit_delays_neither_other_handlers_nor_shutd
     assert_eq!(cluster.clock.monotonic(), before);
 }
 
-#[consumer(Placed, id = "sync", batch = 10, global_rate = "2/s")]
+#[consumer(
+    Placed,
+    id = "sync",
+    batch = 10,
+    global_rate = "2/s",
+    on_dead = "release"
+)]
 async fn in_batches(events: &[Placed], cluster: State<Cluster>) -> relaybus::Result {
     cluster.called(1, events.len());
     match events.iter().any(|event| event.number == 150) {

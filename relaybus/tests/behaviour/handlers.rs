@@ -490,7 +490,7 @@ async fn a_faulty_error_type_fails_the_attempt_without_stopping_the_dispatcher()
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_undecodable_payload_is_dead_lettered_immediately_and_blocks_nothing() {
+async fn an_undecodable_payload_is_retried_and_its_error_quotes_no_value() {
     let seen = Seen::<u32>::default();
     let keep = seen.clone();
     let bus = memory()
@@ -520,7 +520,7 @@ async fn an_undecodable_payload_is_dead_lettered_immediately_and_blocks_nothing(
     let records = deliveries(&bus).await;
     assert_eq!(
         (records.len(), records[0].status, records[0].attempts),
-        (1, DeliveryStatus::Dead, 1)
+        (1, DeliveryStatus::Pending, 0)
     );
     let error = last_error(&records[0]);
     assert_eq!(error.code.as_deref(), Some("RELAYBUS_EVENT_VALIDATION"));
@@ -539,7 +539,7 @@ async fn an_undecodable_payload_is_dead_lettered_immediately_and_blocks_nothing(
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_decoded_payload_that_fails_validation_is_dead_lettered_immediately() {
+async fn a_decoded_payload_that_fails_validation_is_retried() {
     #[derive(relaybus::Event, serde::Serialize, serde::Deserialize)]
     #[event("note.v1", validate = never_empty)]
     struct Strict {
@@ -559,7 +559,7 @@ async fn a_decoded_payload_that_fails_validation_is_dead_lettered_immediately() 
     let records = deliveries(&bus).await;
     assert_eq!(
         (records[0].status, records[0].attempts),
-        (DeliveryStatus::Dead, 1)
+        (DeliveryStatus::Pending, 0)
     );
     assert_eq!(
         last_error(&records[0]).message,

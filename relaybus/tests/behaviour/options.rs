@@ -47,7 +47,7 @@ fn the_defaults_match_the_specification() {
             retry.factor,
             retry.max_delay
         ),
-        (Some(10), secs(1), 2.0, secs(600))
+        (Some(80), secs(1), 2.0, secs(3_600))
     );
     let route = RetryPolicy::route_default();
     assert_eq!(

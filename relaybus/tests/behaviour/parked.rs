@@ -1,4 +1,4 @@
-//! `on_dead = "park"`: how the option reaches the store, and what operators see of a parked key.
+//! Parking: how `on_dead` reaches the store, and what operators see of a parked key.
 
 use relaybus::admin::{Action, Actor, Count, DeadLetters, DeliveryId, HandlerState, NeedKind, Why};
 use relaybus::clock::{Clock, VirtualClock};
@@ -7,7 +7,7 @@ use relaybus::{Envelope, Error, Handler, HandlerContext, MemoryStore, OnDead, Re
 
 use super::kit::*;
 
-/// A handler with `on_dead = "park"`. Event 0 fails permanently, and event 9 is retried for a long time.
+/// Event 0 fails permanently, and event 9 is retried for a long time.
 fn ledger(seen: &Seen<u32>) -> Handler {
     let seen = seen.clone();
     let handle = move |event: Envelope<Placed>, _: HandlerContext| {
@@ -22,7 +22,7 @@ fn ledger(seen: &Seen<u32>) -> Handler {
             _ => Ok(()),
         })
     };
-    Handler::new("ledger", handle).on_dead(OnDead::Park)
+    Handler::new("ledger", handle)
 }
 
 async fn publish(bus: &RelayBus<MemoryStore>, key: &str, number: u32) -> DeliveryId {
@@ -150,11 +150,7 @@ async fn a_dead_letter_caused_by_a_worker_crash_parks_its_key() {
 
 #[test]
 fn routes_to_one_destination_must_agree_on_parking() {
-    let parking = || {
-        Route::to("kafka", "orders")
-            .event::<Placed>()
-            .on_dead(OnDead::Park)
-    };
+    let parking = || Route::to("kafka", "orders").event::<Placed>();
     let routed = || {
         memory()
             .transport(Broker::new("kafka").shared())
@@ -164,29 +160,12 @@ fn routes_to_one_destination_must_agree_on_parking() {
         routed().build().unwrap().handlers()[0].on_dead,
         OnDead::Park
     );
-    let message = refusal(routed().route(Route::to("kafka", "orders").event::<Shipped>()));
+    let message = refusal(
+        routed().route(
+            Route::to("kafka", "orders")
+                .event::<Shipped>()
+                .on_dead(OnDead::Release),
+        ),
+    );
     assert!(message.contains("differ in `on_dead`"), "{message}");
-}
-
-#[derive(relaybus::Event, serde::Serialize, serde::Deserialize)]
-#[event("parking.keyless.v1")]
-struct Keyless {}
-
-#[relaybus::consumer(Keyless, id = "keyless.function", on_dead = "park")]
-async fn keyless(_: Keyless) {}
-
-#[tokio::test(start_paused = true)]
-async fn startup_warns_if_parking_is_enabled_for_events_without_a_key() {
-    let logged: Logged = Logged::capture();
-    let notes = |id: &str| Handler::new(id, |_: Envelope<Note>, _: HandlerContext| async {});
-    let builder = memory()
-        .handler(ledger(&Seen::default()))
-        .handler(notes("releases"))
-        .handler(Handler::raw("raw", ["note.v1"], |_, _| async {}).on_dead(OnDead::Park))
-        .handler(notes("keyless.closure").on_dead(OnDead::Park))
-        .handlers(relaybus::handlers![keyless]);
-    builder.build().unwrap().start().await.unwrap();
-    let lines: Vec<String> = logged.with("declares an ordering key");
-    assert_eq!(lines.len(), 2, "{lines:?}");
-    assert!(lines.iter().all(|line| line.contains("keyless.")));
 }

@@ -130,13 +130,13 @@ async fn an_event_is_stored_without_a_key_if_key_extraction_fails() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_payload_that_does_not_parse_becomes_a_dead_letter() {
+async fn a_payload_that_does_not_parse_is_stored_without_a_key() {
     let (bus, log) = (reading::<Tagged>(), Logged::capture());
     assert_eq!(stored(&bus, tagged("1", &json!("secret"))).await.key, None);
     assert_eq!(log.with("cannot park its key").len(), 1);
     assert_eq!(log.with("secret"), [""; 0]);
     bus.drain().await.unwrap();
-    assert_eq!(deliveries(&bus).await[0].status, DeliveryStatus::Dead);
+    assert_eq!(deliveries(&bus).await[0].status, DeliveryStatus::Pending);
 }
 
 #[tokio::test(start_paused = true)]

@@ -137,19 +137,22 @@ async fn a_dead_letter_unblocks_its_key_and_runs_after_later_events_when_requeue
     let broken = Arc::new(AtomicUsize::new(1));
     let state = broken.clone();
     let bus = memory()
-        .handler(Handler::new("orders", move |event: Envelope<Placed>, _| {
-            let fails = event.payload.number == 1 && state.load(Ordering::SeqCst) == 1;
-            if !fails {
-                keep.push(event.payload.number);
-            }
-            async move {
-                if fails {
-                    Err(Error::non_retryable("broken"))
-                } else {
-                    Ok(())
+        .handler(
+            Handler::new("orders", move |event: Envelope<Placed>, _| {
+                let fails = event.payload.number == 1 && state.load(Ordering::SeqCst) == 1;
+                if !fails {
+                    keep.push(event.payload.number);
                 }
-            }
-        }))
+                async move {
+                    if fails {
+                        Err(Error::non_retryable("broken"))
+                    } else {
+                        Ok(())
+                    }
+                }
+            })
+            .on_dead(relaybus::OnDead::Release),
+        )
         .build()
         .unwrap();
     for number in 1..=3 {

@@ -27,7 +27,9 @@ async fn sending(
     broker: &Broker,
     count: u32,
 ) -> RelayBus<MemoryStore> {
-    let route = Route::to("kafka", "orders").event::<Placed>();
+    let route = Route::to("kafka", "orders")
+        .event::<Placed>()
+        .on_dead(relaybus::OnDead::Release);
     let bus = bus.transport(broker.shared()).route(route).build().unwrap();
     for number in 0..count {
         bus.publish_detached(placed("a", number)).await.unwrap();

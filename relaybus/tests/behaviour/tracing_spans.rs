@@ -286,6 +286,7 @@ async fn a_tracer_panic_fails_the_attempt_without_leaking_its_slot() {
         .route(
             Route::to("kafka", "orders")
                 .event::<Placed>()
+                .on_dead(relaybus::OnDead::Release)
                 .retry(limited(1)),
         )
         .handler(Handler::new("notes", |_: Envelope<Note>, _| async {}).retry(limited(1)))

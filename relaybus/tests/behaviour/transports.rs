@@ -117,7 +117,8 @@ async fn a_permanent_transport_error_dead_letters_the_event_immediately() {
     });
     broker.panic();
     bus.publish_detached(placed("a", 1)).await.unwrap();
-    bus.publish_detached(placed("a", 2)).await.unwrap();
+    bus.publish_detached(placed("b", 2)).await.unwrap();
+    bus.publish_detached(placed("a", 3)).await.unwrap();
     bus.drain().await.unwrap();
     let records = deliveries(&bus).await;
     assert_eq!(
@@ -143,6 +144,7 @@ async fn a_permanent_transport_error_dead_letters_the_event_immediately() {
             .unwrap()
             .contains("the client panicked")
     );
+    assert_eq!(broker.sent().count(), 0, "the dead letter parks its key");
 }
 
 #[tokio::test(start_paused = true)]
@@ -439,7 +441,7 @@ async fn receive_fails_during_a_store_outage_so_that_the_broker_keeps_the_messag
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_undecodable_received_payload_is_stored_and_then_dead_lettered() {
+async fn an_undecodable_received_payload_is_stored_and_then_retried() {
     let bus = memory()
         .handler(Handler::new("notes", |_: Envelope<Note>, _| async {}))
         .build()
@@ -449,7 +451,7 @@ async fn an_undecodable_received_payload_is_stored_and_then_dead_lettered() {
     assert_eq!(bus.receive(event).await.unwrap(), ReceiveOutcome::Accepted);
     bus.drain().await.unwrap();
     let record = deliveries(&bus).await.remove(0);
-    assert_eq!(record.status, DeliveryStatus::Dead);
+    assert_eq!(record.status, DeliveryStatus::Pending);
     assert!(record.last_error.unwrap().contains("missing field `text`"));
 }
 
@@ -483,6 +485,7 @@ async fn a_route_with_an_attempt_limit_dead_letters_the_event_at_that_limit() {
         .route(
             Route::to("kafka", "orders")
                 .event::<Placed>()
+                .on_dead(relaybus::OnDead::Release)
                 .retry(limited(2)),
         )
         .build()

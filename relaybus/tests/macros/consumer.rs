@@ -30,7 +30,7 @@ async fn plain(event: OrderPlaced) {
 
 #[consumer(
     order = "replay",
-    on_dead = "park",
+    on_dead = "release",
     id = "shipping.ship",
     OrderPlaced,
     retry(
@@ -108,7 +108,7 @@ fn handler_options_come_from_the_attribute() {
     );
     assert_eq!(ship.options.concurrency, Some(4));
     assert_eq!(ship.options.order, Order::Replay);
-    assert_eq!(ship.options.on_dead, relaybus::OnDead::Park);
+    assert_eq!(ship.options.on_dead, relaybus::OnDead::Release);
 
     let never = entry("macros::consumer::never").unwrap();
     assert_eq!(never.options.retry.attempts, Some(Attempts::Limited(5)));

@@ -220,7 +220,13 @@ macro_rules! handlers_of {
 
         type Bus = State<RelayBus<$store>>;
 
-        #[consumer(Single, id = "single", transactional, retry(attempts = 1))]
+        #[consumer(
+            Single,
+            id = "single",
+            transactional,
+            retry(attempts = 1),
+            on_dead = "release"
+        )]
         async fn single(
             event: &Single,
             tx: &mut $handle,
@@ -235,7 +241,8 @@ macro_rules! handlers_of {
             id = "urgent",
             transactional,
             timeout = "300ms",
-            retry(attempts = 1)
+            retry(attempts = 1),
+            on_dead = "release"
         )]
         async fn urgent(
             event: &Urgent,
@@ -261,7 +268,14 @@ macro_rules! handlers_of {
             run::<$client>(&event.task, tx, &script, &bus).await
         }
 
-        #[consumer(Shared, id = "shared", transactional, batch = 10, retry(attempts = 1))]
+        #[consumer(
+            Shared,
+            id = "shared",
+            transactional,
+            batch = 10,
+            retry(attempts = 1),
+            on_dead = "release"
+        )]
         async fn shared(
             event: &Shared,
             tx: &mut $handle,
@@ -271,7 +285,14 @@ macro_rules! handlers_of {
             run::<$client>(&event.task, tx, &script, &bus).await
         }
 
-        #[consumer(Bulk, id = "bulk", transactional, batch = 10, retry(attempts = 1))]
+        #[consumer(
+            Bulk,
+            id = "bulk",
+            transactional,
+            batch = 10,
+            retry(attempts = 1),
+            on_dead = "release"
+        )]
         async fn bulk(
             events: &[Bulk],
             tx: &mut $handle,

@@ -157,12 +157,26 @@ async fn tally(names: Vec<&str>, tx: &mut AnyTransaction, context: &HandlerConte
     world.asks_to_wait()
 }
 
-#[consumer(Moved, id = "shared", transactional, batch = 8, retry(attempts = 2))]
+#[consumer(
+    Moved,
+    id = "shared",
+    transactional,
+    batch = 8,
+    retry(attempts = 2),
+    on_dead = "release"
+)]
 async fn shared(event: Moved, tx: &mut AnyTransaction, context: &HandlerContext) -> Result {
     tally(vec![&event.name], tx, context).await
 }
 
-#[consumer(Moved, id = "bulk", transactional, batch = 8, retry(attempts = 2))]
+#[consumer(
+    Moved,
+    id = "bulk",
+    transactional,
+    batch = 8,
+    retry(attempts = 2),
+    on_dead = "release"
+)]
 async fn bulk(events: &[Moved], tx: &mut AnyTransaction, context: &HandlerContext) -> Result {
     tally(
         events.iter().map(|event| event.name.as_str()).collect(),
@@ -177,7 +191,8 @@ async fn bulk(events: &[Moved], tx: &mut AnyTransaction, context: &HandlerContex
     id = "bulk",
     transactional,
     batch = 8,
-    retry(attempts = 2)
+    retry(attempts = 2),
+    on_dead = "release"
 )]
 async fn scheduled_bulk(
     events: &[ScheduledMoved],

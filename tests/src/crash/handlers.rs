@@ -163,7 +163,8 @@ pub(super) async fn mongodb_ledger(
     Chore,
     id = "chore",
     transactional,
-    retry(initial_delay = "1h", max_delay = "1h")
+    retry(initial_delay = "1h", max_delay = "1h"),
+    on_dead = "release"
 )]
 pub(super) async fn chore(
     event: &Chore,
@@ -215,7 +216,7 @@ pub(super) async fn flaky(
 }
 
 /// Fails permanently on the events that are marked as `refused`.
-#[consumer(Moved, id = "refuse", concurrency = 3)]
+#[consumer(Moved, id = "refuse", concurrency = 3, on_dead = "release")]
 pub(super) async fn refuse(
     event: Envelope<Moved>,
     world: State<World>,
@@ -242,7 +243,7 @@ pub(super) async fn replay(event: &Moved, world: State<World>, context: &Handler
 pub(super) const POISON_STARTS: u32 = 4;
 
 /// Aborts the process if the event is marked as `deadly`.
-#[consumer(Poison, id = "poison", retry(attempts = 3))]
+#[consumer(Poison, id = "poison", retry(attempts = 3), on_dead = "release")]
 pub(super) async fn poison(
     event: &Poison,
     world: State<World>,

@@ -393,8 +393,8 @@ pub(crate) fn subscribe(process: &Arc<Process>, plan: &HandlerPlan) -> Handler {
     if plan.batching == Batching::SharedTransaction {
         subscribe = subscribe.batch(4);
     }
-    if plan.parks {
-        subscribe = subscribe.on_dead(OnDead::Park);
+    if !plan.parks {
+        subscribe = subscribe.on_dead(OnDead::Release);
     }
     if plan.backfills {
         subscribe = subscribe.backfill(Backfill::All);

@@ -16,7 +16,7 @@ use tokio::sync::Notify;
 
 use super::gate::Gate;
 use super::observer::SimObserver;
-use super::plan::{Batching, HandlerPlan, Sickness};
+use super::plan::{Batching, HandlerPlan};
 use super::store::SimStore;
 use super::timers::TimerWrites;
 use super::world::{World, lock};
@@ -143,9 +143,6 @@ impl Process {
             .observer(Arc::new(SimObserver(self.clone())))
             .provide(self.clone())
             .dispatcher(options);
-        if plan.sickness == Some(Sickness::Outdated) {
-            builder = builder.version(plan.sickness_of(self.slot).map_or("2", |_| "1"));
-        }
         builder = builder.reports(self.world.mutation != Mutation::HideWorkers);
         for handler in self.plans() {
             if handler.batching != Batching::OneCall {

@@ -13,6 +13,7 @@ mod at_rest;
 mod batches;
 mod changes;
 mod checks;
+mod failures;
 mod jobs;
 mod limits;
 mod old_reports;
@@ -58,6 +59,13 @@ macro_rules! on {
             batches::a_failed_non_transactional_batch_is_split_to_isolate_the_failing_event
             batches::batches_reach_their_full_size_unless_bytes_in_flight_limits_them
             batches::a_postponed_batch_is_not_split
+            failures::an_outage_leaves_no_dead_letter_and_reorders_no_key
+            failures::later_events_wait_for_a_dead_letter
+            failures::independent_events_can_overtake_a_dead_letter
+            failures::status_names_a_single_delivery_that_keeps_failing
+            failures::a_type_that_a_handler_no_longer_takes_blocks_no_key
+            failures::a_new_payload_waits_for_a_worker_that_can_decode_it
+            poison::ten_crashes_in_a_row_use_up_the_attempts
             poison::only_the_poison_message_of_a_batch_is_dead_lettered_after_three_crashes
             poison::events_of_a_crashed_batch_are_retried_singly_instead_of_dead_lettered
             poison::a_busy_key_is_still_batched_after_a_rate_limit
@@ -69,6 +77,7 @@ macro_rules! on {
             old_reports::every_purge_removes_old_reports_and_keeps_the_totals
             recurring::a_recurring_event_that_was_due_during_an_outage_runs_once
             recurring::recurring_events_continue_after_the_clock_was_a_year_ahead
+            recurring::a_rejected_tick_does_not_block_the_later_ones
             retention::no_bus_purges_what_another_keeps_until_its_record_is_cleared
             retention::only_a_renewed_record_shortens_the_default_retention
             retention::a_brief_process_purges_when_a_purge_is_overdue

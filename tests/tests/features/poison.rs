@@ -4,16 +4,19 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::SeqCst};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
+use relaybus::admin::{Action, HandlerId, Retries};
 use relaybus::observe::{ClaimFinished, Interest, Observer};
 use relaybus::store::{AnyStore, DeliveryQuery, DeliveryStatus};
 use relaybus::{
-    DispatcherOptions, Error, Event, EventBatch, RelayBus, Result, State, consumer, handlers,
+    DispatcherOptions, Error, Event, EventBatch, HandlerContext, RelayBus, Result, State, consumer,
+    handlers,
 };
 use relaybus_testing::fault::{Fault, FaultPlan, FaultyStore, Op};
 use relaybus_tests::database::TestDatabase;
 use serde::{Deserialize, Serialize};
 
 use crate::checks::until;
+use crate::failures::act;
 
 #[derive(Event, Serialize, Deserialize)]
 #[event("poison.job.v1", key = key)]
@@ -46,7 +49,8 @@ impl Observer for Seen {
     Job,
     id = "jobs",
     batch = 50,
-    retry(attempts = 1, initial_delay = "1ms")
+    retry(attempts = 1, initial_delay = "1ms"),
+    on_dead = "release"
 )]
 async fn jobs(events: &[Job], seen: State<Seen>) -> Result {
     seen.calls.lock().unwrap().push(events.len());
@@ -239,4 +243,46 @@ pub(crate) async fn batches_under_global_rate_stay_large_when_consecutive_events
     .await;
     bus.stop().await.unwrap();
     assert!(calls().len() <= 15, "{:?}", calls());
+}
+
+/// Fails twelve times, and then crashes its worker.
+#[consumer(Job, id = "jobs")]
+async fn fails_then_crashes(_: Job, seen: State<Seen>, context: &HandlerContext) -> Result {
+    if context.attempt() <= 12 {
+        return Err(Error::lifecycle("a dependency is down"));
+    }
+    seen.has_crashed.store(true, SeqCst);
+    std::future::pending().await
+}
+
+pub(crate) async fn ten_crashes_in_a_row_use_up_the_attempts(database: &TestDatabase) {
+    publish(database, [(0, true)].into_iter()).await;
+    let seen = Arc::<Seen>::default();
+    let has_crashed = || async {
+        let options = DispatcherOptions::default()
+            .lease("3s")
+            .poll_interval("50ms");
+        let builder = RelayBus::builder(database.open().await).dispatcher(options);
+        let builder = builder.handlers(handlers![fails_then_crashes]);
+        let bus = builder.provide_shared(seen.clone()).build().unwrap();
+        bus.start().await.unwrap();
+        let retries = Retries::of(HandlerId::from_static("jobs"));
+        until("the worker crashes or the event is dead", async || {
+            act(&bus, Action::run_retries(retries.clone())).await;
+            seen.has_crashed.load(SeqCst) || bus.statistics().await.unwrap().dead == 1
+        })
+        .await;
+        seen.has_crashed.swap(false, SeqCst)
+    };
+    let run = || {
+        let mut runtime = tokio::runtime::Builder::new_current_thread();
+        runtime
+            .enable_all()
+            .build()
+            .unwrap()
+            .block_on(has_crashed())
+    };
+    let crashes =
+        (0..12).take_while(|_| std::thread::scope(|threads| threads.spawn(run).join().unwrap()));
+    assert_eq!(crashes.count(), 11, "ten, and one in isolation");
 }

@@ -5,8 +5,10 @@ use std::time::Duration;
 use relaybus::bus::RelayBusBuilder;
 use relaybus::clock::Timestamp;
 use relaybus::recurring::{CatchUp, Cron, Recurring};
-use relaybus::store::{AnyFamily, AnySession, AnyStore, EventStore, forward_store};
-use relaybus::{AnyTransaction, Event, Handler, RelayBus, Result};
+use relaybus::store::{
+    AnyFamily, AnySession, AnyStore, EventStore, Turn, TurnRequest, forward_store,
+};
+use relaybus::{AnyTransaction, Error, Event, Handler, RelayBus, Result};
 use relaybus_testing::published;
 use relaybus_tests::database::TestDatabase;
 use relaybus_tests::deployment::{Opened, closed, opened};
@@ -15,7 +17,7 @@ use crate::checks::until;
 
 pub(crate) const DAY: Duration = Duration::from_secs(86_400);
 
-/// A store whose `server_time` returns a fixed time.
+/// A store whose server's clock shows a fixed time.
 pub(crate) struct AtTime(AnyStore, Timestamp);
 
 impl EventStore for AtTime {
@@ -27,7 +29,13 @@ impl EventStore for AtTime {
         Ok(Some(self.1))
     }
 
-    forward_store!(0, except server_time);
+    async fn turn(&self, session: &mut AnySession, request: &TurnRequest<'_>) -> Result<Turn> {
+        let mut turn = self.0.turn(session, request).await?;
+        turn.store_time = None;
+        Ok(turn)
+    }
+
+    forward_store!(0, except server_time, turn);
 }
 
 fn schedule(expression: &str) -> Recurring {
@@ -108,3 +116,21 @@ pub(crate) async fn recurring_events_continue_after_the_clock_was_a_year_ahead(
     let last: Timestamp = bus.admin().recurring().await.unwrap()[0].last_tick.unwrap();
     assert!(now < last && last < now.after(DAY), "{last}");
 }
+
+pub(crate) async fn a_rejected_tick_does_not_block_the_later_ones(database: &TestDatabase) {
+    let now = prepare(database).await;
+    let mut calls = 0;
+    for day in 0..4 {
+        let rejects = async |_, _| Err::<(), _>(Error::non_retryable("no template"));
+        let builder = at_time(database, now.after(DAY * day)).await;
+        let builder = builder.handler(Handler::raw("report", [Tick::TYPE], rejects));
+        let tick = Recurring::new("report", Cron::new("@daily", "UTC").unwrap(), |_| Tick {});
+        let bus = builder.recurring(tick).build().unwrap();
+        calls += bus.drain().await.unwrap();
+    }
+    assert_eq!(calls, 3);
+}
+
+#[derive(Event, serde::Serialize, serde::Deserialize)]
+#[event("report.due.v1")]
+struct Tick {}

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::process::Command;
+use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -195,9 +196,11 @@ async fn check(
             .retry(retry)
             .provide_shared(world.clone());
         let bus: RelayBus = run.attach(builder).build()?;
+        // The runs share a store, in which an earlier run may have parked its key.
+        static RUNS: AtomicUsize = AtomicUsize::new(0);
+        let customer = format!("ann-{}", RUNS.fetch_add(1, Relaxed));
         for number in 1..=orders {
-            let key: Option<String> =
-                (is_fixed || case != Case::NoOrderingKey).then(|| "ann".to_owned());
+            let key = (is_fixed || case != Case::NoOrderingKey).then(|| customer.clone());
             bus.publish_detached(Placed { key, number }).await?;
         }
         run.drain(&bus).await?;

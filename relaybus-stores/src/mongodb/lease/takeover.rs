@@ -242,19 +242,11 @@ impl Inner {
             return Ok(false);
         };
         let ended = SessionDocument::read(&RawDocumentBuf::try_from(document).map_err(malformed)?);
-        let mut held = ended.in_flight(commands).await?;
+        let held = ended.in_flight(commands).await?;
         let count: usize = held.len();
-        for InFlight {
-            row,
-            may_have_started,
-        } in &mut held
-        {
-            let counts = |handler: &_| after_crash.counts(handler, row.attempts, row.claims, count);
-            *may_have_started &= row.handler.as_ref().is_none_or(counts);
-        }
         let changes = held
             .into_iter()
-            .map(|held| end_claim_update(held, &ended, after_crash, takeover))
+            .map(|one| end_claim_update(one, count, &ended, after_crash, takeover))
             .collect();
         commands.update(changes).await?;
         Ok(true)
@@ -263,6 +255,7 @@ impl Inner {
 
 fn end_claim_update(
     held: InFlight,
+    count: usize,
     session: &SessionDocument,
     after_crash: &AfterCrash,
     takeover: Option<Takeover>,
@@ -279,9 +272,16 @@ fn end_claim_update(
         if due_at.is_some() {
             fields.extend(doc! { "ro": &session.lease.owner, "ra": i64::from(row.attempts) });
         }
-        if may_have_started {
+        let charge = after_crash.charge(
+            handler,
+            row.attempts,
+            row.claims,
+            row.error.as_deref(),
+            count,
+        );
+        if may_have_started && charge > 0 {
+            fields.insert("a", i64::from(row.attempts.saturating_add(charge)));
             let attempts: u32 = row.attempts.saturating_add(1);
-            fields.insert("a", i64::from(attempts));
             due_at = due_at.max(after_crash.due_at(handler, attempts, takeover.at));
         }
         if let Some(due_at) = due_at {

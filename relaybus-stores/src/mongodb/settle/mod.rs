@@ -216,7 +216,8 @@ impl Inner {
         for one in settlements {
             let rest = one.rest.iter().map(|behind| (behind, &Verdict::Release));
             for (lease, verdict) in std::iter::once((&one.lease, &one.verdict)).chain(rest) {
-                let mut change = verdict_update(session, verdict, lease, now);
+                let parks = one.may_park && session.parks(&lease.handler, lease.key.as_ref());
+                let mut change = verdict_update(verdict, lease, parks, now);
                 if !one.rest.is_empty() {
                     change.insert("$max", doc! { "rj": lease.token.claims + 1 });
                 }
@@ -272,12 +273,7 @@ impl Inner {
 }
 
 /// Returns the update that applies a verdict (retry, postpone, dead-letter or release) to the lease's delivery.
-fn verdict_update(
-    session: &MongoSession,
-    verdict: &Verdict,
-    lease: &Lease,
-    now: Timestamp,
-) -> Document {
+fn verdict_update(verdict: &Verdict, lease: &Lease, parks: bool, now: Timestamp) -> Document {
     let due = due_field(lease.key.as_ref());
     let is_charged = matches!(
         verdict,
@@ -289,7 +285,7 @@ fn verdict_update(
             doc! { "$set": { due: due_at.as_micros(), "y": true, "err": error } },
             error,
         ),
-        Verdict::Bury { error, .. } if session.parks(&lease.handler, lease.key.as_ref()) => (
+        Verdict::Bury { error, .. } if parks => (
             park_update(&lease.handler, lease.due_at.as_micros(), error, now),
             error,
         ),

@@ -287,7 +287,7 @@ impl StoreTransaction for PgTransaction {
         // If sqlx has ended the transaction early, a guarded connection has rejected any later write with a confusing
         // "read-only" error, so log the real cause. Skip the warning for a handler's transaction, because the bus
         // itself reports when such a transaction ends early. The application's transactions have no pool permit (`share`).
-        if self.state.is_guarded && self.state.share.is_none() && !self.is_in_transaction() {
+        if self.state.share.is_none() && self.__is_rolled_back() {
             tracing::warn!(
                 "sqlx ended a transaction of the bus because a nested transaction was cancelled or failed, so any later write was rejected as read-only: return an error in that case"
             );
@@ -312,6 +312,11 @@ impl StoreTransaction for PgTransaction {
 
     fn __until_lost(&self) -> Option<BoxFuture<'static, Error>> {
         self.state.until_lost()
+    }
+
+    /// sqlx knows only of an end that it has caused itself, and not of the application's `COMMIT`.
+    fn __is_rolled_back(&self) -> bool {
+        self.state.is_guarded && !self.is_in_transaction()
     }
 
     fn is_lost(&self) -> bool {

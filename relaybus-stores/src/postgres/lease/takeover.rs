@@ -85,6 +85,7 @@ pub(crate) struct HeldRow {
     pub(crate) lane: i16,
     attempts: i32,
     claims: i32,
+    last_error: Option<String>,
 }
 
 impl HeldRow {
@@ -98,6 +99,7 @@ impl HeldRow {
             lane: row.try_get_unchecked(5)?,
             attempts: row.try_get_unchecked(6)?,
             claims: row.try_get_unchecked(7)?,
+            last_error: row.try_get_unchecked(8)?,
         })
     }
 
@@ -137,11 +139,18 @@ impl<'a> ReleaseReason<'a> {
         held: usize,
     ) -> Option<(i32, Option<Time>)> {
         let attempts: u32 = u32::try_from(row.attempts).unwrap_or(0);
-        let rules: &AfterCrash = self
-            .crash
-            .filter(|rules| rules.counts(handler, attempts, row.claims.into(), held))?;
+        let (rules, error) = (self.crash?, row.last_error.as_deref());
+        let charge = rules.charge(handler, attempts, row.claims.into(), error, held);
         let due_at = rules.due_at(handler, attempts.saturating_add(1), self.now);
-        Some((1, due_at.map(Time::from)))
+        // The column holds no limit above `i32::MAX`.
+        (charge > 0).then(|| {
+            (
+                row.attempts
+                    .checked_add_unsigned(charge)
+                    .map_or(1, |sum| sum - row.attempts),
+                due_at.map(Time::from),
+            )
+        })
     }
 }
 

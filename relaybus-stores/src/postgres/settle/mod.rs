@@ -60,6 +60,7 @@ struct SettledRow {
     claims: i32,
     charge: i32,
     dead: bool,
+    may_park: bool,
     due: Option<Time>,
     error: Option<String>,
     error_id: Option<i32>,
@@ -89,6 +90,7 @@ impl SettledRow {
             claims: columns_of(lease).1,
             charge,
             dead,
+            may_park: false,
             due,
             error_id: dead_letter_error.map(|error| ErrorId::of(&lease.handler, error).0),
             error,
@@ -137,7 +139,10 @@ impl Inner {
         for settlement in settlements {
             let first = settled.len();
             let tid = self.tid_of(session, &settlement.lease).await?;
-            settled.push(SettledRow::of(&settlement.lease, tid, &settlement.verdict));
+            settled.push(SettledRow {
+                may_park: settlement.may_park,
+                ..SettledRow::of(&settlement.lease, tid, &settlement.verdict)
+            });
             for lease in &settlement.rest {
                 let tid = self.tid_of(session, lease).await?;
                 settled.push(SettledRow::of(lease, tid, &Verdict::Release));
@@ -225,6 +230,7 @@ impl Inner {
             .bind("claims", column(&settled, |one| one.claims))
             .bind("charges", column(&settled, |one| one.charge))
             .bind("dead", column(&settled, |one| one.dead))
+            .bind("may_park", column(&settled, |one| one.may_park))
             .bind("due", column(&settled, |one| one.due))
             .bind("errors", column(&settled, |one| one.error.as_deref()))
             .bind("error_ids", column(&settled, |one| one.error_id))

@@ -11,7 +11,7 @@ p.parked AND p.dead::int = 1
 -- name: parks
 -- Sets `parked` in an UPDATE that may dead-letter the row `t`: to true if the row has a key and its handler parks keys,
 -- and otherwise to null.
-{#parks}, parked = CASE WHEN {#settles}s.dead AND {/settles}t.key IS NOT NULL AND t.handler = ANY(:parking::smallint[]) THEN true END{/parks}{^parks}{>unparks}{/parks}
+{#parks}, parked = CASE WHEN {#settles}s.dead AND s.may_park AND {/settles}t.key IS NOT NULL AND t.handler = ANY(:parking::smallint[]) THEN true END{/parks}{^parks}{>unparks}{/parks}
 
 -- name: unparks
 , parked = NULL

@@ -143,17 +143,17 @@ EXISTS (SELECT FROM pg_index WHERE indrelid = to_regclass('{deliveries}') AND in
 -- without a key) and `b` (with a key) instead. Each scans an index by due time, up to `scan_to`.
 -- binds: handlers scan_to in_flight
 WITH by_id AS MATERIALIZED (
-  SELECT d.id, d.ctid AS tid, d.handler, d.key, d.sequence, d.lane, d.attempts, d.claims FROM {deliveries} d
+  SELECT d.id, d.ctid AS tid, d.handler, d.key, d.sequence, d.lane, d.attempts, d.claims, d.last_error::text FROM {deliveries} d
   WHERE d.id = ANY(:in_flight::bigint[]) AND d.handler = ANY(:handlers::smallint[]) AND d.dead::int = 0
     AND d.available_at <= :scan_to::timestamptz
   {#lock}FOR UPDATE{/lock}{#skip} SKIP LOCKED{/skip}
 ), a AS MATERIALIZED (
-  SELECT d.id, d.ctid AS tid, d.handler, d.key, d.sequence, d.lane, d.attempts, d.claims FROM {deliveries} d
+  SELECT d.id, d.ctid AS tid, d.handler, d.key, d.sequence, d.lane, d.attempts, d.claims, d.last_error::text FROM {deliveries} d
   WHERE d.handler = ANY(:handlers::smallint[]) AND NOT d.dead AND d.key IS NULL
     AND d.available_at <= :scan_to::timestamptz AND d.id IN (SELECT unnest(:in_flight::bigint[]))
   {#lock}FOR UPDATE{/lock}{#skip} SKIP LOCKED{/skip}
 ), b AS MATERIALIZED (
-  SELECT d.id, d.ctid AS tid, d.handler, d.key, d.sequence, d.lane, d.attempts, d.claims FROM {deliveries} d
+  SELECT d.id, d.ctid AS tid, d.handler, d.key, d.sequence, d.lane, d.attempts, d.claims, d.last_error::text FROM {deliveries} d
   WHERE d.handler = ANY(:handlers::smallint[]) AND NOT d.dead AND d.key IS NOT NULL
     AND d.available_at <= :scan_to::timestamptz AND d.id IN (SELECT unnest(:in_flight::bigint[]))
   {#lock}FOR UPDATE{/lock}{#skip} SKIP LOCKED{/skip}

@@ -2,12 +2,12 @@
 
 -- name: settle
 -- Retries, releases or dead-letters deliveries, and updates the session's in-flight list in the same statement.
--- binds: owner turn running now at ids claims charges dead due errors error_ids failures parking
+-- binds: owner turn running now at ids claims charges dead may_park due errors error_ids failures parking
 WITH me AS MATERIALIZED (
   UPDATE {sessions} SET turn = :turn, in_flight = :running::bigint[] WHERE owner = :owner AND turn < :turn RETURNING 1
 ), s AS MATERIALIZED (
-  SELECT * FROM unnest(:at::tid[], :ids::bigint[], :claims::int[], :charges::int[], :dead::boolean[], :due::timestamptz[], :errors::text[],
-    :error_ids::int[], :failures::text[]) AS t(at, id, claims, charge, dead, due, error, error_id, failure)
+  SELECT * FROM unnest(:at::tid[], :ids::bigint[], :claims::int[], :charges::int[], :dead::boolean[], :may_park::boolean[], :due::timestamptz[],
+    :errors::text[], :error_ids::int[], :failures::text[]) AS t(at, id, claims, charge, dead, may_park, due, error, error_id, failure)
 ), u AS (
   UPDATE {deliveries} t SET claims = t.claims + 1, attempts = t.attempts + s.charge, dead = s.dead,
     available_at = coalesce(s.due, least(t.available_at, :now::timestamptz)), last_error = coalesce(s.error::json, t.last_error),

@@ -28,9 +28,11 @@ pub(crate) struct RowToRelease {
     pub(crate) session: i64,
     pub(crate) key: Option<String>,
     pub(crate) attempts: i64,
+    pub(crate) last_error: Option<String>,
     /// The delivery's due time after its release. With `None`, it is due immediately.
     pub(crate) free_at: Option<i64>,
-    pub(crate) is_charged: bool,
+    /// The number of attempts to add.
+    pub(crate) charge: u32,
     /// If this delivery is the head of a crashed session's run: how many of its followers may have started too. Each of
     /// those then runs alone, which isolates a poison message.
     pub(crate) followers: i64,
@@ -46,9 +48,10 @@ impl RowToRelease {
             for row in of_session {
                 let handler: HandlerId = HandlerId::stored(row.handler.clone());
                 let attempts: u32 = u32::try_from(row.attempts).unwrap_or(u32::MAX);
-                row.is_charged = after_crash.counts(&handler, attempts, row.claims, held);
+                let error = row.last_error.as_deref();
+                row.charge = after_crash.charge(&handler, attempts, row.claims, error, held);
                 let due_at = after_crash.due_at(&handler, attempts.saturating_add(1), now);
-                row.free_at = due_at.filter(|_| row.is_charged).map(Timestamp::as_micros);
+                row.free_at = due_at.filter(|_| row.charge > 0).map(Timestamp::as_micros);
                 // Only a head on its first claim (`claims == 0`) can have followers that started. A head that was
                 // claimed before runs alone.
                 if row.claims == 0 && row.key.is_some() {
@@ -140,7 +143,7 @@ impl Inner {
             Binds::with_capacity(1 + padded * BINDS_PER_ROW).with("now", now.as_micros());
         for row in rows {
             binds.push("rows.free_at", row.free_at);
-            binds.push("rows.charge", i64::from(row.is_charged));
+            binds.push("rows.charge", i64::from(row.charge));
             binds.push("rows.handler", row.handler.as_str());
             binds.push("rows.due_at", row.due_at);
             binds.push("rows.seq", row.position);
@@ -196,6 +199,7 @@ fn row_to_release(row: &SqliteRow) -> Result<RowToRelease, sqlx::Error> {
         session: row.try_get_unchecked(4)?,
         key: row.try_get_unchecked(5)?,
         attempts: row.try_get_unchecked(6)?,
+        last_error: row.try_get_unchecked(7)?,
         ..Default::default()
     })
 }

@@ -111,7 +111,7 @@ impl Inner {
             session: lease.token.epoch,
             claims: lease.token.claims,
             key: lease.key.as_ref().map(|key| key.as_str()),
-            parks: session.parks(lease.handler.as_str()),
+            parks: settlement.may_park && session.parks(lease.handler.as_str()),
         };
         match &settlement.verdict {
             Verdict::Reschedule { due_at, error } => {

@@ -68,13 +68,13 @@ COMMIT;
 -- name: orphans
 -- The claimed deliveries whose session is deleted or marked as ended (by a negative expiry). Scans all of `ready`,
 -- without the write lock. There is no index on `session`, because every claim would have to write one more page for it.
-SELECT handler, due_at, seq, claims, session, key, attempts FROM {ready}
+SELECT handler, due_at, seq, claims, session, key, attempts, last_error FROM {ready}
 WHERE session IS NOT NULL AND session NOT IN (SELECT id FROM {sessions} WHERE expires_at >= 0);
 
 -- name: rows_of_session
 -- The deliveries that one session has claimed. It scans the whole table, because an index on `session` would slow down
 -- every claim.
-SELECT handler, due_at, seq, claims, session, key, attempts FROM {ready} WHERE session = :session;
+SELECT handler, due_at, seq, claims, session, key, attempts, last_error FROM {ready} WHERE session = :session;
 
 -- name: free
 -- Makes claimed deliveries pending again, and invalidates their fencing tokens by raising `claims`. Their session must

@@ -67,6 +67,19 @@ pub async fn a_parked_key_waits_until_its_dead_letter_is_requeued<F: StoreFactor
     rig.close().await;
 }
 
+/// Checks that a settlement can keep its dead letter from parking the key.
+pub async fn a_dead_letter_that_may_not_park_releases_its_key<F: StoreFactory>(f: &F) {
+    let rig = Rig::open(f).await;
+    rig.append(keyed(["k1", "k2"]), at(0)).await;
+    let mut worker = Worker::open_parking(rig.store(), &["h"], at(1)).await;
+    let run = worker.claim_run(2, &["k1", "k2"], at(1)).await;
+    let mut settlement = Settlement::new(run[0].lease.clone(), buried());
+    (settlement.rest, settlement.may_park) = (vec![run[1].lease.clone()], false);
+    worker.settle_many(&[settlement], at(2)).await;
+    assert_eq!(ids(&worker.drain(at(3)).await), ["k2"]);
+    rig.close().await;
+}
+
 /// Checks that counts and listings show a parked dead letter once, as a dead letter, that no purge or action for
 /// pending deliveries changes it, and that a discard releases its key.
 pub async fn a_parked_dead_letter_is_counted_as_dead_and_never_purged<F: StoreFactory>(f: &F) {

@@ -86,6 +86,7 @@ impl Mutant {
             },
             (_, verdict) => verdict,
         };
+        spoiled.may_park |= self.is(Fault::AlwaysParks);
         if self.is(Fault::ForgetsTheRest) {
             self.notes()
                 .forgotten

@@ -6,6 +6,7 @@ use super::backlog::waiting;
 use super::crashes::has_crashed_workers;
 use super::rank::{Cause, Problem};
 use crate::admin::action::{Action, Command, DeadLetters};
+use crate::admin::deliveries::Deliveries;
 use crate::admin::errors::pattern_in;
 use crate::admin::filters::Retries;
 use crate::admin::handle::Admin;
@@ -23,6 +24,8 @@ use crate::store::operate::{Count, DeadGroup, Delivery, Listing, PauseTarget};
 const QUIET: Duration = MINUTE.saturating_mul(5);
 /// Fewer retries than this are normal for a handler whose attempts mostly succeed.
 const MANY_RETRIES: u64 = 100;
+/// A delivery that has failed this often is a problem by itself. With the default policy, that takes under nine minutes.
+const MANY_FAILURES: u32 = 10;
 /// How many of a handler's next deliveries are searched for an example of an error.
 const SAMPLE: usize = 200;
 
@@ -38,11 +41,12 @@ impl Admin {
             HandlerState::Failing if scene.is_failing_now(&view.queue.handler) => {
                 problems.push(self.failing(view, scene.now).await?)
             }
-            HandlerState::Retrying if view.retrying.number() < MANY_RETRIES => {}
-            HandlerState::Failing | HandlerState::Retrying => {
+            HandlerState::Failing => problems.push(self.retrying(view).await?),
+            HandlerState::Retrying if view.retrying.number() >= MANY_RETRIES => {
                 problems.push(self.retrying(view).await?)
             }
-            _ => {}
+            HandlerState::Paused | HandlerState::NoWorker => {}
+            _ => problems.extend(self.keeps_failing(view).await?),
         }
         // The problem about dead letters describes the parked keys.
         let retrying = view
@@ -120,6 +124,41 @@ impl Admin {
         Ok(Problem::of_handler(cause, handler, headline, detail).fixed_by(remedy))
     }
 
+    /// The delivery that has failed most often, if it may do so for a day without blocking another.
+    async fn keeps_failing(&self, view: &HandlerView) -> Result<Option<Problem>> {
+        if view.retrying.is_zero() {
+            return Ok(None);
+        }
+        let handler = &view.queue.handler;
+        let query = Deliveries {
+            handler: Some(handler.clone()),
+            retrying: true,
+            ..Deliveries::default()
+        };
+        let sample = self.unredacted(&query, SAMPLE).await?.items.into_iter();
+        let is_shown = |one: &Delivery| view.held_keys.iter().any(|held| held.first.id == one.id);
+        let failing = sample
+            .filter(|one| one.attempts >= MANY_FAILURES && one.error.is_some() && !is_shown(one));
+        let Some(mut worst) = failing.max_by_key(|one| one.attempts) else {
+            return Ok(None);
+        };
+        self.redact(std::slice::from_mut(&mut worst)).await?;
+        let limit = view.policy.as_ref().and_then(|policy| policy.attempts);
+        let headline = format!("A delivery of {handler} keeps failing");
+        let detail = format!(
+            "{} {}, most recently with “{}”. {}",
+            worst.id,
+            failed_times(worst.attempts, limit),
+            pattern_in(&worst),
+            retries(view)
+        );
+        let problem =
+            Problem::of_handler(Cause::Retrying, handler, headline, detail).explained_by(&worst.id);
+        Ok(Some(
+            problem.offering(Action::RunNow { delivery: worst.id }),
+        ))
+    }
+
     async fn dead(
         &self,
         view: &HandlerView,
@@ -165,10 +204,39 @@ impl Admin {
         if has_crashed_workers(&kind.newest) {
             detail += " Workers crashed while they ran it, and a requeue can crash another: fix the handler first.";
         }
+        for letter in errors.kinds.iter().map(|kind| &kind.newest) {
+            detail.extend(self.unwanted_type(letter).await?);
+        }
         let selection = DeadLetters::of(handler.clone()).error(kind.id).until(now);
         let problem = Problem::of_handler(Cause::Dead, handler, headline, detail)
             .with_command(Command::new("dead").argument(handler));
         Ok(Some(problem.offering(Action::requeue(selection))))
+    }
+
+    /// A sentence that suggests unsubscribing the dead letter's type, if its handler is subscribed to it and has rejected it.
+    async fn unwanted_type(&self, letter: &Delivery) -> Result<Option<String>> {
+        let (handler, event_type) = (letter.id.handler(), &letter.event_type);
+        let code = letter
+            .error
+            .as_ref()
+            .and_then(|error| error.code.as_deref());
+        if code != Some("RELAYBUS_EVENT_TYPE_MISMATCH")
+            || self
+                .subscriptions_of(handler, Some(event_type))
+                .await?
+                .is_empty()
+        {
+            return Ok(None);
+        }
+        let unsubscribe = Action::Unsubscribe {
+            handler: handler.clone(),
+            event_type: Some(event_type.clone()),
+            discard: true,
+        };
+        Ok(Some(format!(
+            " The handler is subscribed to {event_type}, but does not take it. Only if that is permanent, run `{}`, which deletes those deliveries.",
+            unsubscribe.command()
+        )))
     }
 }
 

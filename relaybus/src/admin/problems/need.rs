@@ -63,6 +63,7 @@ pub enum NeedKind {
     /// deliveries or that one of its transports does not work.
     Impaired,
     /// At least 100 deliveries of a handler wait for a retry, and some of those retries are more than a minute away.
+    /// Or one delivery has failed ten times.
     Retrying,
     /// The database needs attention. For example, a transaction holds a lock that workers or publishers wait for,
     /// something holds back PostgreSQL's vacuum, or a reader keeps SQLite's write-ahead log above the limit.

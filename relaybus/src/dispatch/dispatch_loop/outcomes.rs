@@ -8,7 +8,7 @@ use crate::dispatch::reports;
 use crate::dispatch::slots::Report;
 use crate::engine::{Engine, HandlerSpec};
 use crate::event::OrderingKey;
-use crate::store::{Claimed, Completed, Lease, RunPart, Settlement, Verdict};
+use crate::store::{AfterCrash, Claimed, Completed, Lease, RunPart, Settlement, Verdict};
 
 impl DispatchLoop {
     /// Processes all reports from the slots.
@@ -142,8 +142,10 @@ impl DispatchLoop {
             }
             Some(Trouble::Conflict) | None => {}
         }
-        let mut settlement = Settlement::new(claimed.lease, judgement.verdict);
+        let verdict = AfterCrash::mark(judgement.verdict, claimed.attempts);
+        let mut settlement = Settlement::new(claimed.lease, verdict);
         settlement.rest = rest;
+        settlement.may_park = judgement.may_park;
         settlement.rate_limit = rate_limit;
         self.failures.add(PendingFailure {
             settlement,

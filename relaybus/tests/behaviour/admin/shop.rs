@@ -69,6 +69,7 @@ impl Shop {
                 Ok(())
             }
         })
+        .on_dead(relaybus::OnDead::Release)
     }
 
     /// A bus builder with retry delays so long that no retry becomes due during a test.

@@ -21,6 +21,7 @@ fn picky() -> Handler {
             Ok(())
         }
     })
+    .on_dead(relaybus::OnDead::Release)
 }
 
 fn notes() -> Handler {

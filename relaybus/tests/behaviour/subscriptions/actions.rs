@@ -320,7 +320,7 @@ async fn a_backfill_skips_events_whose_payloads_were_erased() {
     let old = service
         .builder()
         .retention(erasing)
-        .handler(failing)
+        .handler(failing.on_dead(OnDead::Release))
         .build()
         .unwrap();
     let erased = old

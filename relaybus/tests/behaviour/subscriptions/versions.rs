@@ -4,14 +4,13 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use relaybus::admin::{Action, NeedKind};
-use relaybus::bus::RelayBusBuilder;
 use relaybus::event::{EventId, EventType, RawPayload};
 use relaybus::transport::ReceiveOutcome;
-use relaybus::{Envelope, Event, Handler, MemoryStore, Route, catalog, produce};
+use relaybus::{Envelope, Event, Handler, Route, catalog, produce};
 use serde::{Deserialize, Serialize};
 
 use super::{PLACED, Service, id, recording, started};
-use crate::kit::{Broker, Logged, Placed, Seen, pass, placed, secs, start_time};
+use crate::kit::{Broker, Logged, Placed, Seen, limited, pass, placed, secs, start_time};
 
 #[derive(Event, Serialize, Deserialize)]
 #[event("order.placed.v2", formerly = "order.placed.v1", key = order_id)]
@@ -147,18 +146,13 @@ async fn the_backfill_of_a_new_route_skips_received_events() {
 
 /// Simulates a rolling deployment with events -1 and 1. The old worker cannot decode event -1, and stops
 /// after `stops_after` seconds. Returns the handled events and whether there are dead letters.
-async fn roll_out(versions: [Option<&str>; 2], stops_after: u64) -> (Vec<i64>, bool) {
+async fn roll_out(stops_after: u64) -> (Vec<i64>, bool) {
     let (service, seen) = (Service::new(), Seen::<i64>::default());
-    let worker = |version: Option<&str>| -> RelayBusBuilder<MemoryStore> {
-        version
-            .into_iter()
-            .fold(service.builder(), RelayBusBuilder::version)
-    };
     let keep = seen.clone();
     let old = Handler::new("h", move |event: Envelope<Placed>, _| {
         keep.handled(event.payload.number)
     });
-    let old = started(worker(versions[0]).handler(old)).await;
+    let old = started(service.builder().handler(old.retry(limited(1)))).await;
     pass(secs(1)).await;
     // The new worker postpones every event until the old worker stops, so that the old worker must try to
     // decode event -1.
@@ -175,7 +169,7 @@ async fn roll_out(versions: [Option<&str>; 2], stops_after: u64) -> (Vec<i64>, b
                 .ok_or(relaybus::Error::postponed(secs(1))),
         )
     });
-    let new = started(worker(versions[1]).handler(new)).await;
+    let new = started(service.builder().handler(new)).await;
     for number in [-1, 1] {
         let order_id = "o".to_owned();
         old.publish_detached(Widened { order_id, number })
@@ -185,7 +179,7 @@ async fn roll_out(versions: [Option<&str>; 2], stops_after: u64) -> (Vec<i64>, b
     pass(secs(stops_after)).await;
     old.stop().await.unwrap();
     old_has_stopped.store(true, Ordering::SeqCst);
-    pass(secs(10)).await;
+    pass(secs(180)).await;
     let needs = new.admin().needs().await.unwrap();
     (
         seen.all(),
@@ -194,19 +188,13 @@ async fn roll_out(versions: [Option<&str>; 2], stops_after: u64) -> (Vec<i64>, b
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_undecodable_event_is_postponed_only_during_a_rolling_deployment() {
-    let (one, two) = (Some("1"), Some("2"));
-    assert_eq!(roll_out([one, two], 540).await, (vec![-1, 1], false));
-    for (versions, stops_after) in [
-        ([one, two], 900),
-        ([one, one], 60),
-        ([None, two], 60),
-        ([one, None], 60),
-    ] {
-        assert_eq!(
-            roll_out(versions, stops_after).await,
-            (vec![1], true),
-            "{versions:?}"
-        );
+async fn an_undecodable_event_waits_for_the_end_of_a_rolling_deployment() {
+    for stops_after in [60, 540] {
+        assert_eq!(roll_out(stops_after).await, (vec![-1, 1], false));
     }
+    assert_eq!(
+        roll_out(900).await,
+        (vec![], true),
+        "its only attempt has counted"
+    );
 }
