@@ -15,7 +15,7 @@ use crate::store::{Claimed, DeliveryId, Lease, LeaseToken, stable_hash};
 
 /// Information about the delivery that a handler is processing: its ids, the attempt number and a cancellation token.
 ///
-/// In a handler that takes a batch of events, it describes the first delivery of the batch.
+/// A handler of several events takes a [`BatchContext`](crate::registry::BatchContext) instead.
 ///
 /// To call a handler in a test, build its context with `relaybus_testing::HandlerContextBuilder`.
 pub struct HandlerContext {
@@ -86,8 +86,8 @@ impl HandlerContext {
     /// A string that is unique to this delivery and the same in all of its attempts. Pass it to external systems that
     /// deduplicate requests by idempotency key.
     ///
-    /// In a handler that takes a batch, the string identifies the whole batch. A retry can group the events
-    /// differently, so deduplicate by each event's id there.
+    /// In middleware or an extractor of a batch handler, the string identifies the whole call, and a retry can group the
+    /// events differently. Use [`BatchContext::idempotency_key`](crate::registry::BatchContext::idempotency_key) there.
     #[doc(alias = "deduplication")]
     #[must_use]
     pub fn idempotency_key(&self) -> String {

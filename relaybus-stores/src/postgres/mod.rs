@@ -236,6 +236,7 @@ impl EventStore for PostgresStore {
         capabilities.several_processes = true;
         capabilities.completion_history = self.inner.builder.history;
         capabilities.concurrent_writers = true;
+        capabilities.protects_shared_writes = true;
         capabilities.reports_commits = self.inner.wakeups.receives_notifications();
         capabilities.strictest_isolation = Some(IsolationLevel::Serializable);
         capabilities.handler_transactions = Some(self.inner.pool_quotas.max_handlers);

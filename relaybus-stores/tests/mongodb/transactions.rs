@@ -466,3 +466,34 @@ async fn the_store_classifies_a_driver_error_wrapped_in_an_anyhow_error() {
         assert_eq!(store.is_serialization_failure(&*hidden), is_transient);
     }
 }
+
+/// Commits the session itself in its third call.
+#[consumer(Paid, id = "commits", transactional, batch = 10)]
+async fn commits(
+    _: &Paid,
+    session: &mut ClientSession,
+    store: State<MongoStore>,
+    calls: State<AtomicU32>,
+) -> mongodb::error::Result<()> {
+    let orders = collection(&store, "orders");
+    orders.insert_one(doc! {}).session(&mut *session).await?;
+    if calls.fetch_add(1, Ordering::SeqCst) == 2 {
+        session.commit_transaction().await?;
+    }
+    Ok(())
+}
+
+#[tokio::test]
+async fn no_write_is_repeated_after_a_handler_has_committed_a_shared_transaction() {
+    let place = Place::new();
+    let store = place.store().await;
+    store.db().create_collection("orders").await.unwrap();
+    let builder = RelayBus::builder((*store).clone()).handlers(handlers![commits]);
+    let builder = builder.provide((*store).clone()).provide(AtomicU32::new(0));
+    let bus = builder.build().unwrap();
+    bus.publish_all_detached([(); 5].map(|()| Paid {}))
+        .await
+        .unwrap();
+    bus.drain().await.unwrap();
+    assert_eq!(count(&store, "orders").await, 5);
+}

@@ -97,10 +97,10 @@ async fn bulk(
     events: &[Added],
     tx: &mut PgConnection,
     totals: State<Totals>,
-    context: &HandlerContext,
+    context: relaybus::registry::BatchContext,
 ) -> sqlx::Result<()> {
     let rows: Vec<i32> = events.iter().map(|event| event.row).collect();
-    totals.add(&rows, tx, context).await
+    totals.add(&rows, tx, context.first()).await
 }
 
 /// A started bus that handles events only in `drain`.

@@ -8,9 +8,10 @@
 //! | The handler failed on a later event of a shared transaction | Runs the events before it again, and then that event first |
 //! | A call for several events failed, or the commit did | Runs the first half |
 //! | The transaction conflicted with another | Runs the first half, one batch at a time: see `Batching` |
-//! | A call for several events was postponed, or rate limited for all of their tenants | Applies that to all of them, because smaller calls would not help |
+//! | A call for several events was postponed for the first time, or rate limited for all of their tenants | Applies that to all of them |
+//! | A call for several events was postponed again | Runs the first half, because one event may be the cause: see [`is_split_due`] |
 //! | A shared transaction ended early, could not be protected, or kept a savepoint | Runs one event per transaction for a while: see `Batching` |
-//! | A call for several events ended its transaction, and may have written | Dead-letters all of them, because smaller calls would repeat the writes |
+//! | A transaction ended early, and may have committed the writes of several events | Dead-letters all of them, because smaller calls would repeat the writes |
 //! | A route's request failed | Charges the first event that the broker has not confirmed |
 
 use super::outcome::Ending;
@@ -76,6 +77,13 @@ pub(super) fn effect(
         // The size of the batch may be what made the commit fail.
         Ending::Impossible(_) if progress.is_committing => Effect::RetriesWith(half),
         Ending::Stopped | Ending::Impossible(_) => Effect::Ends(1),
+        Ending::Failed(_)
+            if progress.may_have_written
+                && (batching.is_one_call
+                    || !engine.store.capabilities().protects_shared_writes) =>
+        {
+            Effect::Ends(given)
+        }
         Ending::Failed(Error::TransactionEnded { .. })
             if !batching.is_one_call && !engine.store.capabilities().rejects_stray_writes =>
         {
@@ -87,7 +95,6 @@ pub(super) fn effect(
             );
             Effect::RetriesWith(1)
         }
-        Ending::Failed(_) if progress.may_have_written => Effect::Ends(given),
         Ending::Failed(_) if progress.is_in_last => Effect::RetriesWith(given - 1),
         Ending::Failed(error) if delays_all(error, deliveries) => Effect::Ends(given),
         Ending::Failed(_) | Ending::Broken(_) | Ending::LeaseLost => Effect::RetriesWith(half),
@@ -102,6 +109,16 @@ fn delays_all(error: &Error, deliveries: &[Claimed]) -> bool {
         })) => deliveries.windows(2).all(|pair| {
             pair[0].event.headers.get(TENANT_HEADER) == pair[1].event.headers.get(TENANT_HEADER)
         }),
+        Ok(Some(Wait::Postponed(_))) => !deliveries.iter().any(is_split_due),
         wait => matches!(wait, Ok(Some(_))),
     }
+}
+
+/// Whether this delivery's postponement splits its batch. A split costs about two calls per event while a whole service
+/// is down, so it happens only when the number of earlier postponements has doubled.
+fn is_split_due(claimed: &Claimed) -> bool {
+    let uncounted = claimed.lease.token.claims - i64::from(claimed.attempts);
+    let uncounted = u64::try_from(uncounted).unwrap_or(0);
+    // That number includes releases, so it can skip a value.
+    uncounted.is_power_of_two() || uncounted.saturating_sub(1).is_power_of_two()
 }

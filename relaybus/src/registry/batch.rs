@@ -3,8 +3,47 @@
 use std::any::Any;
 
 use super::extract::{FromDelivery, Needs, Parts, SameEvent, taken};
+use crate::context::HandlerContext;
 use crate::envelope::Envelope;
 use crate::error::Result;
+use crate::store::DeliveryId;
+
+/// The context of a call that takes several events. A batch handler takes it in place of `&HandlerContext`.
+///
+/// To call a handler in a test, convert a [`HandlerContext`] with `.into()`.
+#[derive(Clone, Debug)]
+pub struct BatchContext(HandlerContext);
+
+impl BatchContext {
+    /// A string that is unique to this handler and `event`. Pass it to external systems that deduplicate requests.
+    ///
+    /// It is the same in every attempt, however the events are grouped, and equals
+    /// [`HandlerContext::idempotency_key`] in a handler of single events.
+    #[doc(alias = "deduplication")]
+    #[must_use]
+    pub fn idempotency_key<E>(&self, event: &Envelope<E>) -> String {
+        DeliveryId::new(self.0.handler().clone(), event.id.clone()).to_string()
+    }
+
+    /// The context of the first event, which has its attempt number, the provided state and the call's cancellation token.
+    #[must_use]
+    pub fn first(&self) -> &HandlerContext {
+        &self.0
+    }
+}
+
+impl From<HandlerContext> for BatchContext {
+    fn from(first: HandlerContext) -> Self {
+        Self(first)
+    }
+}
+
+#[diagnostic::do_not_recommend]
+impl<'p, E> FromDelivery<'p, E> for BatchContext {
+    fn from_delivery(parts: &mut Parts<'p>) -> Result<Self> {
+        Ok(Self(parts.context().clone()))
+    }
+}
 
 /// A marker type for the `Kind` parameter of [`FromDelivery`]. It marks a handler argument that receives the payloads
 /// of a batch of events.
@@ -86,13 +125,30 @@ pub(super) const fn has_batch(arguments: &[bool]) -> bool {
     }
 }
 
+/// Whether any argument is a `&HandlerContext`.
+const fn has_context(needs: &[Needs]) -> bool {
+    match needs {
+        [] => false,
+        [first, rest @ ..] => matches!(first, Needs::Context) || has_context(rest),
+    }
+}
+
 /// Checks at compile time that `batch` fits the handler's arguments.
 #[track_caller]
 #[allow(
     clippy::panic,
     reason = "evaluated in a const, the panic is the compiler's message"
 )]
-pub(super) const fn check_batch(takes_batch: bool, size: Option<usize>, transactional: bool) {
+pub(super) const fn check_batch(
+    takes_batch: bool,
+    needs: &[Needs],
+    size: Option<usize>,
+    transactional: bool,
+) {
+    assert!(
+        !takes_batch || !has_context(needs),
+        "a consumer of several events cannot take `&HandlerContext`, whose idempotency key changes when a retry regroups them: take `context: relaybus::registry::BatchContext`, and call `context.idempotency_key(&envelope)` for each event"
+    );
     assert!(
         size.is_some() || !takes_batch,
         "this consumer takes several events, so it needs a batch size: add `batch = 100` to the attribute"

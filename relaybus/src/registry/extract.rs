@@ -106,6 +106,8 @@ pub enum Needs {
     Nothing,
     /// The event. Only one argument can take it.
     Event,
+    /// The context of a single delivery, which a handler of several events cannot take.
+    Context,
     /// A value that was registered with the builder's `provide` method.
     State(TypeRef),
     /// The value that a handler method receives as `&self`. It is registered with the builder's `provide` method.
@@ -218,6 +220,8 @@ impl<'p, E: Any + Send> FromDelivery<'p, E, Payload> for &'p E {
 }
 
 impl<'p, E> FromDelivery<'p, E> for &'p HandlerContext {
+    const NEEDS: Needs = Needs::Context;
+
     fn from_delivery(parts: &mut Parts<'p>) -> Result<Self> {
         Ok(parts.context)
     }
@@ -261,7 +265,7 @@ pub(super) const fn check_arguments(needs: &[Needs], transactional: bool) {
         match needs[i] {
             Needs::Event => events += 1,
             Needs::Handle(_) => handles += 1,
-            Needs::Nothing | Needs::State(_) | Needs::Instance(_) => {}
+            Needs::Nothing | Needs::Context | Needs::State(_) | Needs::Instance(_) => {}
         }
         i += 1;
     }

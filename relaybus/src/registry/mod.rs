@@ -18,7 +18,7 @@ pub use crate::engine::HandlerCall;
 pub use crate::handler_id::HandlerId;
 pub use backfill::Backfill;
 pub(crate) use batch::DecodedBatch;
-pub use batch::Payloads;
+pub use batch::{BatchContext, Payloads};
 pub use consumable::Consumable;
 pub(crate) use entry::{CallFn, ConsumerOptions, DecodeFn, SetTimeout, decode_any};
 pub use entry::{Consumer, Entry, LentBy, Order, linked};

@@ -190,6 +190,8 @@ pub struct Capabilities {
     pub timers: bool,
     /// After one of the store's transactions has ended early, no write through it can commit.
     pub rejects_stray_writes: bool,
+    /// After [`StoreTransaction::protect_writes`], the application cannot commit the earlier writes by itself.
+    pub protects_shared_writes: bool,
     /// A sentence that the bus adds to its error when a handler takes a transaction type that the store does not
     /// provide.
     pub handle_advice: Option<&'static str>,
@@ -210,6 +212,7 @@ impl Capabilities {
             scheduling: false,
             timers: false,
             rejects_stray_writes: false,
+            protects_shared_writes: false,
             handle_advice: None,
         }
     }

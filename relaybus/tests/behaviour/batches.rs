@@ -294,3 +294,23 @@ async fn a_batch_that_a_tenants_rate_limit_splits_is_not_reported_as_failed() {
     assert_eq!(log.with("a batch failed"), [""; 0]);
     bus.stop().await.unwrap();
 }
+
+#[consumer(Placed, id = "waits", batch = 20)]
+async fn waits(events: &[Placed], calls: State<Seen<usize>>) -> relaybus::Result {
+    calls.push(events.len());
+    Err(Error::postponed(secs(10)))
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_batch_that_is_postponed_throughout_an_outage_is_split_ever_more_rarely() {
+    let calls = Seen::<usize>::default();
+    let builder = memory().handlers(handlers![waits]).provide(calls.clone());
+    let bus = builder.build().unwrap();
+    let events: EventBatch = (0..20).map(|n| placed(&n.to_string(), n)).collect();
+    bus.publish_all_detached(events).await.unwrap();
+    for _ in 0..100 {
+        bus.drain().await.unwrap();
+        pass(secs(11)).await;
+    }
+    assert!((120..500).contains(&calls.count()), "{}", calls.count());
+}

@@ -121,7 +121,7 @@ fn handler_options_come_from_the_attribute() {
 #[test]
 fn a_handlers_dependencies_are_derived_from_its_arguments() {
     let ship = entry("shipping.ship").unwrap();
-    let [Needs::State(state), Needs::Nothing, Needs::Event] = ship.needs else {
+    let [Needs::State(state), Needs::Context, Needs::Event] = ship.needs else {
         panic!("unexpected needs {:?}", ship.needs)
     };
     assert_eq!(state.id(), std::any::TypeId::of::<Mailer>());

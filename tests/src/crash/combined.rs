@@ -10,6 +10,7 @@ use std::path::Path;
 
 use relaybus::admin::HandlerId;
 use relaybus::bus::RelayBusBuilder;
+use relaybus::registry::BatchContext;
 use relaybus::retry::{Attempts, RetryOverrides};
 use relaybus::store::{DeliveryId, DeliveryPage, DeliveryQuery, DeliveryStatus, MAX_PAGE};
 use relaybus::{
@@ -177,11 +178,11 @@ async fn shared(event: Moved, tx: &mut AnyTransaction, context: &HandlerContext)
     retry(attempts = 2),
     on_dead = "release"
 )]
-async fn bulk(events: &[Moved], tx: &mut AnyTransaction, context: &HandlerContext) -> Result {
+async fn bulk(events: &[Moved], tx: &mut AnyTransaction, context: BatchContext) -> Result {
     tally(
         events.iter().map(|event| event.name.as_str()).collect(),
         tx,
-        context,
+        context.first(),
     )
     .await
 }
@@ -197,12 +198,12 @@ async fn bulk(events: &[Moved], tx: &mut AnyTransaction, context: &HandlerContex
 async fn scheduled_bulk(
     events: &[ScheduledMoved],
     tx: &mut AnyTransaction,
-    context: &HandlerContext,
+    context: BatchContext,
 ) -> Result {
     tally(
         events.iter().map(|event| event.name.as_str()).collect(),
         tx,
-        context,
+        context.first(),
     )
     .await
 }

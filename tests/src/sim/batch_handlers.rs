@@ -3,8 +3,8 @@
 
 use std::sync::Arc;
 
-use relaybus::registry::HandlerList;
-use relaybus::{AnyTransaction, BoxError, Envelope, HandlerContext, State, consumer, handlers};
+use relaybus::registry::{BatchContext, HandlerList};
+use relaybus::{AnyTransaction, BoxError, Envelope, State, consumer, handlers};
 
 use super::handlers::{Alpha, Input, ScheduledAlpha, SimEvent, call};
 use super::plan::HandlerPlan;
@@ -38,9 +38,9 @@ macro_rules! variant {
             async fn plain(
                 events: Vec<Envelope<$event>>,
                 process: State<Arc<Process>>,
-                context: &HandlerContext,
+                context: BatchContext,
             ) -> Result<(), BoxError> {
-                call(&process, inputs(&events), None, context).await
+                call(&process, inputs(&events), None, context.first()).await
             }
 
             #[consumer($event, id = "bulk", transactional, batch = 4, on_dead = $on_dead)]
@@ -48,9 +48,9 @@ macro_rules! variant {
                 events: Vec<Envelope<$event>>,
                 tx: &mut AnyTransaction,
                 process: State<Arc<Process>>,
-                context: &HandlerContext,
+                context: BatchContext,
             ) -> Result<(), BoxError> {
-                call(&process, inputs(&events), Some(tx), context).await
+                call(&process, inputs(&events), Some(tx), context.first()).await
             }
         }
     };

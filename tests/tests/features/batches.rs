@@ -1,9 +1,11 @@
 //! Shared transactions and batch handlers. A handler's effect is an event that it publishes in its transaction.
 
+use std::collections::HashSet;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use relaybus::registry::HandlerList;
+use relaybus::admin::Action;
+use relaybus::registry::{BatchContext, HandlerList};
 use relaybus::store::{AnyFamily, AnyStore, DeliveryQuery};
 use relaybus::{
     AnyTransaction, DispatcherOptions, Envelope, Error, Event, EventBatch, RelayBus, Result,
@@ -11,6 +13,8 @@ use relaybus::{
 };
 use relaybus_tests::database::TestDatabase;
 use serde::{Deserialize, Serialize};
+
+use crate::failures::act;
 
 const KEYS: u32 = 7;
 const EVENTS: u32 = 140;
@@ -38,6 +42,7 @@ struct Seen {
     failure: Mutex<Option<fn() -> Error>>,
     calls: Mutex<Vec<usize>>,
     effects: Mutex<Vec<u32>>,
+    idempotency_keys: Mutex<HashSet<String>>,
 }
 
 impl Seen {
@@ -204,7 +209,7 @@ pub(crate) async fn batches_reach_their_full_size_unless_bytes_in_flight_limits_
     bus.stop().await.unwrap();
 }
 
-pub(crate) async fn a_postponed_batch_is_not_split(database: &TestDatabase) {
+pub(crate) async fn a_batch_is_not_split_when_it_is_first_postponed(database: &TestDatabase) {
     let (bus, seen) = bus(database, handlers![api], DispatcherOptions::default()).await;
     *seen.failure.lock().unwrap() = Some(|| Error::postponed(Duration::from_secs(3_600)));
     publish(&bus, 0, 0).await;
@@ -218,5 +223,55 @@ pub(crate) async fn a_postponed_batch_is_not_split(database: &TestDatabase) {
         attempts.len() > 1 && attempts.iter().all(|count| *count == 0),
         "{attempts:?}"
     );
+    bus.stop().await.unwrap();
+}
+
+#[consumer(Sale, id = "charges", batch = 50)]
+async fn charges(sales: &[Envelope<Sale>], seen: State<Seen>, context: BatchContext) -> Result {
+    let keys = sales.iter().map(|sale| context.idempotency_key(sale));
+    seen.idempotency_keys.lock().unwrap().extend(keys);
+    seen.call(&Vec::from_iter(
+        sales.iter().map(|sale| sale.payload.clone()),
+    ))
+}
+
+pub(crate) async fn an_events_idempotency_key_outlasts_the_split_of_its_batch(
+    database: &TestDatabase,
+) {
+    let (bus, seen) = bus(database, handlers![charges], DispatcherOptions::default()).await;
+    *seen.failure.lock().unwrap() = Some(|| Error::non_retryable("declined"));
+    publish(&bus, 0, 0).await;
+    bus.drain().await.unwrap();
+    assert!(seen.calls.lock().unwrap().iter().sum::<usize>() > EVENTS as usize);
+    let dead = bus.list_deliveries(&DeliveryQuery::all()).await.unwrap();
+    bus.stop().await.unwrap();
+    let keys = seen.idempotency_keys.lock().unwrap();
+    assert_eq!(keys.len(), EVENTS as usize);
+    assert!(keys.contains(&dead.deliveries[0].id.to_string()));
+}
+
+/// Makes every postponed delivery due, and runs it.
+async fn run_postponed(bus: &RelayBus<AnyStore>) {
+    let page = bus.list_deliveries(&DeliveryQuery::all()).await.unwrap();
+    for one in page
+        .deliveries
+        .into_iter()
+        .filter(|one| one.last_error.is_some())
+    {
+        act(bus, Action::RunNow { delivery: one.id }).await;
+    }
+    bus.drain().await.unwrap();
+}
+
+pub(crate) async fn an_event_that_is_always_postponed_does_not_starve_its_batch(
+    database: &TestDatabase,
+) {
+    let (bus, seen) = bus(database, handlers![api], DispatcherOptions::default()).await;
+    *seen.failure.lock().unwrap() = Some(|| Error::postponed(Duration::from_secs(3_600)));
+    publish(&bus, 0, 0).await;
+    bus.drain().await.unwrap();
+    run_postponed(&bus).await;
+    assert_eq!(seen.effects.lock().unwrap().len(), EVENTS as usize - 1);
+    assert_eq!(attempts(&bus).await, [0]);
     bus.stop().await.unwrap();
 }

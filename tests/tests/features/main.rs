@@ -58,7 +58,9 @@ macro_rules! on {
             batches::a_failed_transactional_batch_is_split_to_isolate_the_failing_event
             batches::a_failed_non_transactional_batch_is_split_to_isolate_the_failing_event
             batches::batches_reach_their_full_size_unless_bytes_in_flight_limits_them
-            batches::a_postponed_batch_is_not_split
+            batches::a_batch_is_not_split_when_it_is_first_postponed
+            batches::an_event_that_is_always_postponed_does_not_starve_its_batch
+            batches::an_events_idempotency_key_outlasts_the_split_of_its_batch
             failures::an_outage_leaves_no_dead_letter_and_reorders_no_key
             failures::later_events_wait_for_a_dead_letter
             failures::independent_events_can_overtake_a_dead_letter

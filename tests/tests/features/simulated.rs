@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use relaybus::registry::HandlerList;
+use relaybus::registry::{BatchContext, HandlerList};
 use relaybus::store::{AnyFamily, AnyStore, EventStore};
 use relaybus::{
     AnyTransaction, BoxError, Envelope, Error, Event, HandlerContext, RelayBus, Result,
@@ -126,16 +126,14 @@ async fn ship(_order: Placed, world: State<World>) -> Result<(), BoxError> {
 async fn pay_batch(
     orders: Vec<Envelope<Placed>>,
     world: State<World>,
-    context: &HandlerContext,
+    context: BatchContext,
 ) -> Result {
-    let batch: String = if world.is_fixed {
-        String::new()
-    } else {
-        context.idempotency_key()
-    };
-    orders
-        .iter()
-        .try_for_each(|order| world.charge(Some(format!("{batch}{}", order.id))))
+    orders.iter().try_for_each(|order| {
+        world.charge(Some(match world.is_fixed {
+            true => context.idempotency_key(order),
+            false => format!("{}{}", context.first().idempotency_key(), order.id),
+        }))
+    })
 }
 
 #[consumer(Placed, id = "pay", transactional, batch = 10)]
