@@ -7,6 +7,9 @@ use crate::error::{Error, Result};
 use crate::event::{Event, EventId, EventType, OrderingKey};
 use crate::headers::Headers;
 
+/// The default service name that is recorded on published events.
+pub const DEFAULT_SOURCE: &str = "relaybus";
+
 /// The JSON text of a payload, byte for byte as its producer serialized it. Cloning is cheap.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RawPayload(Arc<str>);

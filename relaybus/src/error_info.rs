@@ -65,7 +65,7 @@ impl ErrorInfo {
     }
 }
 
-fn chain(outer: &(dyn std::error::Error + 'static)) -> String {
+pub(crate) fn chain(outer: &(dyn std::error::Error + 'static)) -> String {
     let mut text = outer.to_string();
     for error in causes(outer).skip(1) {
         let line = error.to_string();

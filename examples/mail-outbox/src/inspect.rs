@@ -186,7 +186,7 @@ impl Outbox {
             ready: queue.waiting.number(),
             delayed: queue.later.number(),
             active: queue.processing,
-            completed: self.bus().statistics().await?.completed,
+            completed: self.bus().statistics().await?.completed.unwrap_or(0),
             failed: queue.dead.number(),
             oldest_ready_seconds: queue.oldest_due_at.map(|due| now.since(due).as_secs_f64()),
             pauses: self.pauses().await?,

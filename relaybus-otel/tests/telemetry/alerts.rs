@@ -51,7 +51,9 @@ async fn a_consumer_or_a_route_without_its_broker_pages() {
         let transport = Arc::new(broker.transport("broker", "shop"));
         let builder = service.process().transport(transport);
         let builder = if is_route {
-            builder.route(Route::to("broker", "orders").event::<Placed>())
+            builder
+                .source("shop")
+                .route(Route::to("broker", "orders").event::<Placed>())
         } else {
             builder.receive_from("broker", ["orders"])
         };

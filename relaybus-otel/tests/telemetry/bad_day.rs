@@ -40,6 +40,7 @@ pub(crate) async fn live_through_and(telemetry: &Telemetry, before_stop: impl Fn
         .tracer(telemetry.tracer())
         .backlog_interval("30s")
         .transport(Arc::new(transport.clone()))
+        .source("shop")
         .route(Route::to("broker", "orders").event::<Placed>())
         .receive_from("broker", ["orders"])
         .handler(Handler::new("flaky", flaky))

@@ -120,7 +120,12 @@ async fn place_an_order(telemetry: &Telemetry, broker: &str) {
         .build()
         .unwrap();
     let route = Route::to("broker", "orders.placed").event::<Placed>();
-    let orders = service("orders").await.route(route).build().unwrap();
+    let orders = service("orders")
+        .await
+        .source("shop")
+        .route(route)
+        .build()
+        .unwrap();
     billing.start().await.unwrap();
     orders.start().await.unwrap();
     let request = orders.transaction(async |tx| orders.publish(tx, Placed {}).id("order-1").await);

@@ -221,6 +221,7 @@ impl Site {
             Form::TransactionalBatch => bus.handlers(handlers![bulk]),
             Form::Route => bus
                 .transport(Arc::new(Broker(Arc::clone(&self.calls))))
+                .source("shop")
                 .route(Route::to("broker", "changes").event::<Changed>()),
         };
         bus.build().unwrap()

@@ -44,6 +44,7 @@ use whole::Whole;
 /// # async fn main() -> Result<(), relaybus::Error> {
 /// let transport = InMemoryTransport::new("kafka");
 /// let bus = RelayBus::builder(MemoryStore::new())
+///     .source("orders")
 ///     .transport(Arc::new(transport.clone()))
 ///     .route(Route::to("kafka", "orders").event::<OrderPlaced>())
 ///     .build()?;

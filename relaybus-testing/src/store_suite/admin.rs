@@ -22,7 +22,7 @@ pub async fn statistics_count_by_status<F: StoreFactory>(f: &F) {
             empty.dead,
             empty.oldest_due_at
         ),
-        (0, 0, 0, 0, None)
+        (0, 0, rig.keeps_history().then_some(0), 0, None)
     );
     rig.append((0..9).map(|n| event(&format!("e{n}"))), at(0))
         .await;
@@ -36,7 +36,7 @@ pub async fn statistics_count_by_status<F: StoreFactory>(f: &F) {
         (statistics.pending, statistics.processing, statistics.dead),
         (4, 3, 1)
     );
-    assert_eq!(statistics.completed, u64::from(rig.keeps_history()));
+    assert_eq!(statistics.completed, rig.keeps_history().then_some(1));
     rig.close().await;
 }
 

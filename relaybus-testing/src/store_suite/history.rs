@@ -28,7 +28,7 @@ pub async fn completed_deliveries_are_listed_with_a_history<F: StoreFactory>(f: 
     let kept = if rig.keeps_history() { 4 } else { 0 };
     assert_eq!(
         (listed.len(), rig.statistics(at(8)).await.completed),
-        (kept, kept as u64)
+        (kept, rig.keeps_history().then_some(4))
     );
     for record in &listed {
         assert_eq!(

@@ -66,6 +66,7 @@ async fn a_lost_acknowledgement_fails_the_send_but_the_broker_keeps_the_message(
     let broker = InMemoryBroker::new();
     let transport: InMemoryTransport = broker.transport("kafka", "shop");
     let bus = RelayBus::builder(MemoryStore::new())
+        .source("shop")
         .clock(clock.clone())
         .transport(Arc::new(transport.clone()))
         .route(Route::to("kafka", "orders").event::<OrderPlaced>())

@@ -48,6 +48,7 @@ async fn one_bus_handles_the_events_of_another_in_key_order() {
             .transport(Arc::new(cluster.member(&topic).build().unwrap()))
     };
     let orders = bus()
+        .source("shop")
         .route(Route::to("kafka", &topic).event::<Changed>())
         .build()
         .unwrap();
@@ -77,6 +78,7 @@ async fn a_route_can_send_an_event_under_another_type_name() {
         let route = Route::catalog(produce::<Orders>(), "kafka").destination(&topic);
         let builder = RelayBus::builder(MemoryStore::new()).transport(Arc::new(transport));
         builder
+            .source("shop")
             .route(route.wire_type::<Changed>("OrderChanged"))
             .build()
     };

@@ -74,6 +74,7 @@ fn billing<S: EventStore>(store: S, rabbit: RabbitMqTransport) -> RelayBusBuilde
     RelayBus::builder(store)
         .durable_subscriptions(true)
         .transport(Arc::new(rabbit))
+        .source("shop")
         .route(Route::to("rabbitmq", OrderPaid::TYPE).event::<OrderPaid>())
         .receive_from("rabbitmq", [PriceChanged::TYPE])
         .keys_from_payloads(true) // Sets the key, which these messages do not carry.

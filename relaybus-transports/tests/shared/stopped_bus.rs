@@ -23,6 +23,7 @@ pub(crate) async fn is_freed(transport: impl Transport, destination: &str) {
     let (transport, calls) = (Arc::new(transport), Arc::new(AtomicUsize::new(0)));
     let bus = RelayBus::builder(MemoryStore::new())
         .transport(transport.clone())
+        .source("shop")
         .route(Route::to(transport.name(), destination).event::<Weighed>())
         .receive_from(transport.name(), [destination])
         .provide_shared(calls.clone())

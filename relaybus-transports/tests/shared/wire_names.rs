@@ -44,8 +44,12 @@ pub(crate) async fn are_received(
     let receiver = receiver.build().unwrap();
     receiver.start().await.unwrap();
     let senders = [
-        bus().route(Route::catalog(produce::<Parcels>(), name).destination(destination)),
-        bus().route(Route::catalog(produce::<Outbound>(), name).destination(destination)),
+        bus()
+            .source("shop")
+            .route(Route::catalog(produce::<Parcels>(), name).destination(destination)),
+        bus()
+            .source("shop")
+            .route(Route::catalog(produce::<Outbound>(), name).destination(destination)),
     ];
     for (number, sender) in (0..).zip(senders) {
         let sender = sender.build().unwrap();

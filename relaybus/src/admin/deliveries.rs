@@ -9,12 +9,11 @@ use serde::Serialize;
 use super::access::Level;
 use super::filters::{filter_of, has_message, is_retry};
 use super::handle::Admin;
-use super::redaction::Secrets;
-use super::words::without_passwords;
 use crate::clock::Timestamp;
 use crate::error::{Error, Result};
 use crate::event::{EventId, EventType, OrderingKey};
 use crate::handler_id::HandlerId;
+use crate::redaction::Secrets;
 use crate::store::operate::{
     Counting, Delivery, ErrorId, EventSearch, Listing, Page, StoredEvent, pattern_of,
 };
@@ -385,9 +384,7 @@ impl Admin {
             if let Some(secrets) = secrets {
                 *message = secrets.out_of(message);
             }
-            if !self.redaction.is_off() {
-                *message = without_passwords(message);
-            }
+            *message = self.redaction.of_urls(message);
             // Without its event nobody knows what is secret in it.
             if self.level < Level::Read || secrets.is_none() {
                 *message = pattern_of(message);

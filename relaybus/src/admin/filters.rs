@@ -2,11 +2,11 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::redaction::HIDDEN;
 use super::words::time;
 use crate::clock::Timestamp;
 use crate::event::{EventType, OrderingKey};
 use crate::handler_id::HandlerId;
+use crate::redaction::HIDDEN;
 use crate::store::DeliveryStatus;
 use crate::store::operate::{DeadRange, Delivery, ErrorId};
 

@@ -6,9 +6,9 @@ use std::sync::Arc;
 use futures_util::{StreamExt, TryStreamExt, stream};
 
 use super::access::Level;
-use super::redaction::Redaction;
 use crate::clock::{Clock, SystemClock, Timestamp};
 use crate::error::{Error, Result};
+use crate::redaction::Redaction;
 use crate::store::operate::{AdminStore, Counting};
 use crate::store::subscriptions::SubscriptionStore;
 use crate::store::{AnyStore, EventStore};

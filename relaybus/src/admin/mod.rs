@@ -55,7 +55,6 @@ mod plan;
 mod problems;
 mod records;
 mod recurring;
-mod redaction;
 mod refusals;
 mod retention;
 mod retries;
@@ -83,13 +82,13 @@ pub use overview::{Overview, Totals};
 pub use plan::Plan;
 pub use problems::{Need, NeedKind};
 pub use records::{ActionRecord, Trial};
-pub use redaction::HIDDEN;
 pub use retention::RetentionRecord;
 pub use timers::Timer;
 pub use why::Why;
 pub use workers::{Worker, WorkerState};
 
 pub use crate::handler_id::HandlerId;
+pub use crate::redaction::HIDDEN;
 pub use crate::reports::{
     Figure, HandlerPolicy, HandlerReport, Histogram, LongRun, MissedEvents, RecurringSchedule,
     VersionMark, WorkerReport,

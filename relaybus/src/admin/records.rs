@@ -6,11 +6,11 @@ use super::access::Level;
 use super::action::{Action, to_type};
 use super::adoption::Adoption;
 use super::handle::Admin;
-use super::redaction::HIDDEN;
 use super::words::{counted, number, time};
 use crate::clock::Timestamp;
 use crate::error::{Error, Result};
 use crate::event::EventType;
+use crate::redaction::HIDDEN;
 use crate::store::operate::{Count, Delivery, Record};
 use crate::store::{DEFAULT_PAGE, DeliveryId, DeliveryStatus, MAX_PAGE};
 

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use crate::clock::Timestamp;
+pub use crate::redaction::without_passwords;
 use crate::store::operate::Count;
 
 /// Formats a number with thousands separators, such as `1,826`.
@@ -74,45 +75,6 @@ pub use crate::escaped::is_deceptive;
 #[must_use]
 pub fn printable(text: &str) -> String {
     crate::escaped::Escaped(text).to_string()
-}
-
-/// Replaces the password of each URL in `text` with [`HIDDEN`](super::HIDDEN).
-#[doc(alias = "mask")]
-#[must_use]
-pub fn without_passwords(text: &str) -> String {
-    let mut parts = text.split("://");
-    let mut shown: String = parts.next().unwrap_or_default().to_owned();
-    for part in parts {
-        shown.push_str("://");
-        let part = &without_password_parameters(part);
-        let end = part.find(|c: char| c.is_whitespace() || "/?#\"\\".contains(c));
-        let login: Option<&str> = part[..end.unwrap_or(part.len())]
-            .rsplit_once('@')
-            .map(|(login, _)| login);
-        match login.zip(login.and_then(|login| login.split_once(':'))) {
-            Some((login, (user, _))) => {
-                shown.extend([user, ":", super::HIDDEN, &part[login.len()..]])
-            }
-            None => shown.push_str(part),
-        }
-    }
-    shown
-}
-
-/// Hides query parameters such as `password` and `sslpassword` in the URL with which `text` begins.
-fn without_password_parameters(text: &str) -> String {
-    let end = text.find(|c: char| c.is_whitespace() || "\"`\\".contains(c));
-    let (url, rest) = text.split_at(end.unwrap_or(text.len()));
-    let Some((base, query)) = url.split_once('?') else {
-        return text.to_owned();
-    };
-    let parameters = query.split('&').map(|pair| match pair.split_once('=') {
-        Some((name, _)) if name.to_ascii_lowercase().ends_with("password") => {
-            format!("{name}={}", super::HIDDEN)
-        }
-        _ => pair.to_owned(),
-    });
-    format!("{base}?{}{rest}", Vec::from_iter(parameters).join("&"))
 }
 
 /// Quotes `text` as a single shell argument that is safe to print and to paste.

@@ -18,9 +18,9 @@ use super::transactional::Chain;
 use super::verdict::MIN_WAIT;
 use super::verdict::{exhausted, misdirected};
 use super::work::{Member, Progress, Runner};
-use super::{reports, send, transactional};
+use super::{reports, secrets, send, transactional};
 use crate::engine::Kind;
-use crate::error::{Error, Wait};
+use crate::error::{Error, ErrorInfo, Wait};
 use crate::panics::{dropped, guarded_sync, panicked};
 use crate::store::{Claimed, DeliveryId, EventStore};
 use crate::trace;
@@ -198,14 +198,20 @@ impl Runner<'_> {
         };
         let ending: Ending<Error> = ending.unwrap_or_else(|panic| Ending::Failed(panicked(panic)));
         let confirmed: usize = progress.sent.confirmed().min(deliveries.len());
-        let error_of = |index: usize| ending.error().filter(|_| index >= confirmed);
+        let redacted = secrets::redacted(&ending, deliveries);
+        let error_of = |index: usize| {
+            redacted
+                .as_ref()
+                .or(ending.error())
+                .filter(|_| index >= confirmed)
+        };
         for (index, span) in progress.spans.drain(..).enumerate() {
             trace::finish(Some(span), error_of(index));
         }
         let count: usize = match effect(self, &ending, &progress, deliveries) {
             Effect::Ends(count) => count,
             Effect::RetriesWith(shorter) => {
-                self.report_split(&deliveries[0], ending, &progress);
+                self.report_split(&deliveries[0], ending, redacted.as_ref(), &progress);
                 return Tried::Shorten(shorter);
             }
         };
@@ -228,6 +234,9 @@ impl Runner<'_> {
             && matches!(&ending, Ending::Failed(Error::EventValidation { event_type: own, .. }) if own == event_type);
         let mut ending: Ending = ending.kept(&engine.store);
         if let Ending::Failed(failure) = &mut ending {
+            if let Some(redacted) = &redacted {
+                failure.info.message = ErrorInfo::of(redacted).message;
+            }
             if progress.may_have_written {
                 failure.forbid_retry();
             } else if is_undecodable {
@@ -260,7 +269,13 @@ impl Runner<'_> {
     }
 
     /// Reports the error of a batch that is split, which no attempt would otherwise show.
-    fn report_split(&self, first: &Claimed, ending: Ending<Error>, progress: &Progress) {
+    fn report_split(
+        &self,
+        first: &Claimed,
+        ending: Ending<Error>,
+        redacted: Option<&Error>,
+        progress: &Progress,
+    ) {
         // The last event of a shared transaction runs first next time, and then reports its own error.
         let is_shown: bool = progress.is_in_last
             || matches!(ending, Ending::LeaseLost)
@@ -271,7 +286,11 @@ impl Runner<'_> {
                 // A tenant's rate limit splits a batch of several tenants, which is not a failure.
                 if Wait::of(error).is_none() {
                     let observers = &self.engine.observers;
-                    observers.batch_failure(first.info(), error, progress.given);
+                    observers.batch_failure(
+                        first.info(),
+                        redacted.unwrap_or(error),
+                        progress.given,
+                    );
                 }
                 Ok(())
             }));

@@ -17,7 +17,7 @@ use super::guarded::guarded;
 use super::outcome::Ending;
 use super::work::{Progress, Runner};
 use crate::engine::{Kind, RouteTarget};
-use crate::envelope::Envelope;
+use crate::envelope::{DEFAULT_SOURCE, Envelope};
 use crate::error::Error;
 use crate::escaped::Escaped;
 use crate::observe::{Interest, TransportSent};
@@ -25,6 +25,9 @@ use crate::panics::lock;
 use crate::store::{Claimed, original_id};
 use crate::trace::TraceSpan;
 use crate::transport::SendRequest;
+
+/// The default source of the SQL function `relaybus_publish`.
+const SQL_SOURCE: &str = "sql";
 
 pub(super) async fn send(
     runner: &Runner<'_>,
@@ -86,6 +89,14 @@ fn outgoing<'e>(
     }
     if let Some(id) = original_id(stored) {
         event.to_mut().id = id;
+    }
+    // Other services use the default sources too, and receivers would take equal ids for duplicates.
+    let own = &runner.engine.options.source;
+    match &*stored.source {
+        _ if &**own == DEFAULT_SOURCE => {}
+        DEFAULT_SOURCE => event.to_mut().source = own.clone(),
+        SQL_SOURCE => event.to_mut().source = format!("{own}/{SQL_SOURCE}").into(),
+        _ => {}
     }
     if let Some(tracer) = &runner.engine.tracer {
         let span = tracer.send(route.transport.system(), &route.destination, &event);

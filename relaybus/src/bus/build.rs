@@ -50,6 +50,11 @@ impl<S: EventStore> RelayBusBuilder<S> {
             &handlers,
             &transports,
         )?;
+        if !self.routes.is_empty() && !self.is_source_given {
+            return Err(Error::configuration(
+                "a bus with a route has no source, so receivers would drop its events if another service used the same ids: name this service with `.source(\"..\")`",
+            ));
+        }
         let owned = Owned::by_a_new_bus(&transports)?;
         names.into_iter().for_each(|apply| apply());
         Ok(self.bus_of(handlers, transports, owned))

@@ -49,6 +49,7 @@ pub struct RelayBusBuilder<S: EventStore> {
     pub(super) clock: Option<Arc<dyn Clock>>,
     pub(super) chance: Chance,
     pub(super) id_maker: Option<IdMaker>,
+    pub(super) is_source_given: bool,
     pub(super) faults: Vec<Error>,
 }
 
@@ -95,6 +96,7 @@ impl<S: EventStore> RelayBusBuilder<S> {
             clock: None,
             chance: Chance::default(),
             id_maker: None,
+            is_source_given: false,
             faults: Vec::new(),
         }
     }
@@ -325,7 +327,8 @@ impl<S: EventStore> RelayBusBuilder<S> {
 
 /// # Publishing
 impl<S: EventStore> RelayBusBuilder<S> {
-    /// Sets the service name that is recorded on every published event. Defaults to `relaybus`.
+    /// Sets the service name that is recorded on every published event. Defaults to `relaybus`. A bus with a route must
+    /// set it, because receivers tell events apart by their source and id.
     #[doc(alias = "service_name")]
     pub fn source(mut self, source: impl Into<String>) -> Self {
         let source = source.into();
@@ -336,6 +339,7 @@ impl<S: EventStore> RelayBusBuilder<S> {
             ));
         }
         self.options.source = source.into();
+        self.is_source_given = true;
         self
     }
 

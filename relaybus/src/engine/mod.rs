@@ -28,6 +28,7 @@ mod timer_body;
 mod transaction_health;
 mod wake;
 
+pub use crate::envelope::DEFAULT_SOURCE;
 pub(crate) use appending::Appending;
 pub(crate) use forgotten::{is_left_out, unknown_names};
 pub(crate) use handler_health::HandlerHealth;
@@ -41,7 +42,7 @@ pub use options::{
     DEFAULT_BYTES_IN_FLIGHT, DEFAULT_COMPLETION_BATCH, DEFAULT_COMPLETION_WINDOW,
     DEFAULT_CONCURRENCY, DEFAULT_LEASE, DEFAULT_POLL_INTERVAL, DEFAULT_PURGE_BATCH,
     DEFAULT_RETENTION, DEFAULT_RETENTION_INTERVAL, DEFAULT_RUN_LENGTH, DEFAULT_SEND_CONCURRENCY,
-    DEFAULT_SEND_RUN_LENGTH, DEFAULT_SHUTDOWN_TIMEOUT, DEFAULT_SOURCE, DEFAULT_TRANSACTION_TIMEOUT,
+    DEFAULT_SEND_RUN_LENGTH, DEFAULT_SHUTDOWN_TIMEOUT, DEFAULT_TRANSACTION_TIMEOUT,
     DispatcherOptions, RetainPayloads, RetentionOptions, UnroutedEvents,
 };
 pub(crate) use payload_keys::MAX_WARNED_TYPES;

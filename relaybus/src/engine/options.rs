@@ -5,8 +5,6 @@ use std::time::Duration;
 use super::retention::Setting;
 use crate::duration::IntoDuration;
 
-/// The default service name that is recorded on published events.
-pub const DEFAULT_SOURCE: &str = "relaybus";
 /// The default timeout for `bus.transaction`.
 pub const DEFAULT_TRANSACTION_TIMEOUT: Duration = Duration::from_secs(5);
 /// The default for [`DispatcherOptions::concurrency`].

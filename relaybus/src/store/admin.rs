@@ -333,10 +333,9 @@ pub struct Statistics {
     pub processing: u64,
     /// The number of completed deliveries in the completion history.
     ///
-    /// The history is disabled by default in every store. While it is disabled, this field is always 0. To count
-    /// completions without a history, use
+    /// It is `None` if the store keeps no history, which is the default. To count completions without one, use
     /// [`Observer::delivery_completed`](crate::observe::Observer::delivery_completed).
-    pub completed: u64,
+    pub completed: Option<u64>,
     /// The number of deliveries in the dead-letter queue.
     pub dead: u64,
     /// The due time of the oldest pending delivery that is already due.

@@ -7,6 +7,7 @@
 //! | --- | --- |
 //! | The alias | A duplicate of the event under the alias |
 //! | The id, from the same source | A duplicate, or a conflict if the types differ |
+//! | The id and the type, from before the service named its source | A duplicate, unless it was received |
 //! | The id, from another source | New, and stored under the alias |
 //! | Neither | New, and stored under the id |
 //!
@@ -19,7 +20,7 @@ use std::collections::HashMap;
 use super::append::{AppendBatch, NewEvent};
 use super::lease::stable_hash;
 use crate::clock::Timestamp;
-use crate::envelope::{Envelope, Identity};
+use crate::envelope::{DEFAULT_SOURCE, Envelope, Identity};
 use crate::error::{Error, Result};
 use crate::escaped::Escaped;
 use crate::event::{EventId, EventType};
@@ -102,7 +103,7 @@ impl NewEvent {
     /// `RELAYBUS_EVENT_ID_CONFLICT` if the same source has used the id for another event type.
     pub fn needs_alias(&self, stored: &StoredCopy<'_>) -> Result<bool> {
         let event = &self.envelope;
-        if self.alias.is_some() && is_another(event, stored) {
+        if self.alias.is_some() && is_another(event, stored) && !self.repeats_unnamed(stored) {
             warn_about_copy(event, stored);
             return Ok(true);
         }
@@ -122,6 +123,16 @@ impl NewEvent {
             );
         }
         Ok(false)
+    }
+
+    /// Whether one service published both events, once with its name and once with the default source.
+    fn repeats_unnamed(&self, stored: &StoredCopy<'_>) -> bool {
+        let event = &self.envelope;
+        // A stored event with a name may have been received from another service, so the payloads must agree too.
+        let is_copy = || is_same_json(event.payload.as_str(), stored.payload);
+        !self.is_received
+            && event.event_type == stored.event_type
+            && (stored.source == DEFAULT_SOURCE || &*event.source == DEFAULT_SOURCE && is_copy())
     }
 
     /// Gives the event an alias, unless its id alone identifies it.

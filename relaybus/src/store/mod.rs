@@ -533,7 +533,7 @@ pub trait EventStore: Send + Sync + 'static {
             let admin = defaults::required(self.operate(), self.name(), "statistics")?;
             let mut statistics = defaults::statistics(admin, now).await?;
             if self.capabilities().completion_history {
-                statistics.completed = admin.count_completed().await?;
+                statistics.completed = Some(admin.count_completed().await?);
             }
             Ok(statistics)
         }

@@ -45,7 +45,7 @@ impl Service {
 
     /// Buses that run together need different seeds.
     fn builder(&self, seed: u64) -> Builder {
-        let builder = RelayBus::builder(Probe::new(self.store.clone()));
+        let builder = RelayBus::builder(Probe::new(self.store.clone())).source("shop");
         builder
             .clock(self.clock)
             .seed(seed)

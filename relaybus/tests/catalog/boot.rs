@@ -19,7 +19,9 @@ fn send<E: Event>(
     builder: RelayBusBuilder<MemoryStore>,
     destination: &str,
 ) -> RelayBusBuilder<MemoryStore> {
-    builder.route(Route::to("wire", destination).event::<E>())
+    builder
+        .source("shop")
+        .route(Route::to("wire", destination).event::<E>())
 }
 
 fn with_wire() -> RelayBusBuilder<MemoryStore> {

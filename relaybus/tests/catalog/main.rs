@@ -83,7 +83,7 @@ pub(crate) enum UserEvents {
 }
 
 fn builder() -> RelayBusBuilder<MemoryStore> {
-    RelayBus::builder(MemoryStore::new())
+    RelayBus::builder(MemoryStore::new()).source("shop")
 }
 
 /// Returns the error message of a rejected `start`, and checks that a second `start` fails in the

@@ -256,6 +256,7 @@ async fn interrupt_the_backfill_of_a_route(store: impl EventStore, api: &RelayBu
     let relay = RelayBus::builder(store)
         .durable_subscriptions(true)
         .transport(Arc::new(UnusedBroker))
+        .source("relaybus")
         .route(route)
         .build()?;
     relay.start().await?;

@@ -23,6 +23,7 @@ mod recurring;
 mod retention;
 mod scheduling;
 mod simulated;
+mod sources;
 mod stopped_bus;
 mod subscriptions;
 mod timers;
@@ -83,6 +84,8 @@ macro_rules! on {
             retention::no_bus_purges_what_another_keeps_until_its_record_is_cleared
             retention::only_a_renewed_record_shortens_the_default_retention
             retention::a_brief_process_purges_when_a_purge_is_overdue
+            sources::a_route_sends_unnamed_events_under_its_own_source
+            sources::naming_a_source_makes_no_old_id_new
             stopped_bus::a_stopped_bus_drops_its_state
             timers::a_timer_is_never_both_cancelled_and_fired
             simulated::the_simulation_reports_each_buggy_handler_and_accepts_its_fixed_version

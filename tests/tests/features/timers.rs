@@ -159,6 +159,7 @@ pub(crate) async fn a_timer_is_never_both_cancelled_and_fired(database: &TestDat
             .handler(recording("mail", &seen[0]))
             .handler(recording("audit", &seen[1]))
             .transport(Arc::new(broker.clone()))
+            .source("shop")
             .route(route)
     };
     let open = async || {

@@ -315,6 +315,7 @@ async fn send(
     let counted = Counted::new(transport, events.len());
     let bus = RelayBus::builder(store)
         .transport(Arc::new(counted.clone()))
+        .source("shop")
         .route(route)
         .dispatcher(options)
         .build()?;

@@ -314,7 +314,7 @@ impl EventStore for Mutant {
             statistics.pending += std::mem::take(&mut statistics.processing);
         }
         if self.is(Fault::HasNoHistory) {
-            statistics.completed = 0;
+            statistics.completed = Some(0);
         }
         Ok(statistics)
     }

@@ -85,7 +85,13 @@ async fn a_redacted_value_stays_hidden_when_quoted_in_an_error_message() {
             );
         }
         let open = shop.admin.hide_nothing();
-        says(&open.errors(None, 0..1).await.unwrap(), "QQQ");
+        // The worker has redacted the usual names before it stored the error.
+        let stored = json(&open.errors(None, 0..1).await.unwrap());
+        assert_eq!(
+            stored.contains("QQQ"),
+            fields.contains("E-Mail"),
+            "{stored}"
+        );
         assert_eq!(open.find("QQQ", None).await.unwrap().events.len(), 2);
     }
 }

@@ -58,13 +58,13 @@ async fn statistics_count_by_status() {
     pass(secs(5)).await;
     let statistics = bus.statistics().await.unwrap();
     assert_eq!((statistics.pending, statistics.processing), (2, 0));
-    assert_eq!((statistics.completed, statistics.dead), (5, 5));
+    assert_eq!((statistics.completed, statistics.dead), (Some(5), 5));
     let oldest = statistics.oldest_due_at.unwrap();
     assert!(oldest.since(start_time()) < secs(1));
     let forgetful = with_dead_letters(MemoryStore::new()).await;
     assert_eq!(
         forgetful.statistics().await.unwrap().completed,
-        0,
+        None,
         "completed deliveries are deleted"
     );
 }

@@ -76,6 +76,7 @@ pub(crate) fn start_time() -> Timestamp {
 /// A bus builder that uses tokio's clock, for tests that start with time paused.
 pub(crate) fn builder<S: EventStore>(store: S) -> RelayBusBuilder<S> {
     RelayBus::builder(store)
+        .source(relaybus::bus::DEFAULT_SOURCE)
         .clock(VirtualClock::starting_at(start_time()))
         .seed(7)
 }

@@ -184,7 +184,7 @@ async fn a_backfill_does_not_resume_a_handler_that_an_operator_paused() {
     assert_eq!(service.api().admin().pauses().await.unwrap().len(), 1);
     let route = Route::to("kafka", "orders").event::<Placed>();
     let relay = service.builder().transport(Broker::new("kafka").shared());
-    let _relay = started(relay.route(route)).await;
+    let _relay = started(relay.source(relaybus::bus::DEFAULT_SOURCE).route(route)).await;
     for (handler, why) in [
         ("typo", "no subscription"),
         (

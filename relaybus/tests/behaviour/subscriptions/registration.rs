@@ -146,6 +146,7 @@ async fn a_route_with_a_durable_subscription_does_not_forward_received_events() 
         service
             .builder()
             .transport(broker.shared())
+            .source(relaybus::bus::DEFAULT_SOURCE)
             .route(route)
             .handler(handler),
     )

@@ -91,9 +91,19 @@ async fn the_inbox_stores_an_unhandled_event_only_if_another_version_of_its_type
 async fn renaming_a_routed_event_type_logs_one_warning_about_the_obsolete_route() {
     let (service, log, broker) = (Service::new(), Logged::capture(), Broker::new("kafka"));
     let relay = || service.builder().transport(broker.shared());
-    let old = started(relay().route(Route::catalog(produce::<Before>(), "kafka"))).await;
+    let old = started(
+        relay()
+            .source(relaybus::bus::DEFAULT_SOURCE)
+            .route(Route::catalog(produce::<Before>(), "kafka")),
+    )
+    .await;
     old.stop().await.unwrap();
-    let new = started(relay().route(Route::catalog(produce::<After>(), "kafka"))).await;
+    let new = started(
+        relay()
+            .source(relaybus::bus::DEFAULT_SOURCE)
+            .route(Route::catalog(produce::<After>(), "kafka")),
+    )
+    .await;
     for number in 0..3 {
         service
             .api()
@@ -116,7 +126,13 @@ async fn renaming_a_routed_event_type_logs_one_warning_about_the_obsolete_route(
 #[tokio::test(start_paused = true)]
 async fn the_backfill_of_a_new_route_skips_received_events() {
     let (service, broker) = (Service::new(), Broker::new("kafka"));
-    let relay = |route: Route| service.builder().transport(broker.shared()).route(route);
+    let relay = |route: Route| {
+        service
+            .builder()
+            .transport(broker.shared())
+            .source(relaybus::bus::DEFAULT_SOURCE)
+            .route(route)
+    };
     let old = started(relay(Route::to("kafka", "orders").event::<Placed>())).await;
     let early = Handler::new("early", |_: Envelope<Renamed>, _| async {});
     let early = started(service.builder().handler(early)).await;

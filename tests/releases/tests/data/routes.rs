@@ -15,6 +15,7 @@ pub(crate) async fn continue_backfill(store: impl EventStore) {
     let refunds: EventType = EventType::from_static("refund.issued.v1");
     let bus = RelayBus::builder(store)
         .transport(broker.clone())
+        .source("shop")
         .route(Route::to("broker", "refunds").event_type(refunds))
         .build()
         .unwrap();

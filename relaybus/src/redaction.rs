@@ -1,12 +1,11 @@
 //! Redacts fields from JSON without reformatting the rest, and removes their values from error messages that
-//! quote them.
+//! quote them. The admin API applies it to what it shows, and a worker to the error of a failed attempt.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 
-use super::words::without_passwords;
 use crate::envelope::Envelope;
 
 /// The placeholder that replaces a redacted value. In JSON it appears as a string.
@@ -60,20 +59,23 @@ const USUAL: [&str; 25] = [
     "cvc",
 ];
 
+/// Further URL parameters that are redacted, such as those of signed URLs. As field names, these are mostly harmless.
+const PARAMETERS: [&str; 4] = ["code", "key", "otp", "sig"];
+
 /// The names of the redacted fields, in lower case and without separators.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Redaction(Arc<[String]>);
+pub(crate) struct Redaction(Arc<[String]>);
 
 impl Redaction {
-    pub(super) fn usual() -> Self {
+    pub(crate) fn usual() -> Self {
         Self::default().and(USUAL)
     }
 
-    pub(super) fn is_off(&self) -> bool {
+    pub(crate) fn is_off(&self) -> bool {
         self.0.is_empty()
     }
 
-    pub(super) fn and(&self, fields: impl IntoIterator<Item = impl AsRef<str>>) -> Self {
+    pub(crate) fn and(&self, fields: impl IntoIterator<Item = impl AsRef<str>>) -> Self {
         let more = fields.into_iter().map(|field| words_of(field.as_ref()).0);
         Self(
             self.0
@@ -85,12 +87,17 @@ impl Redaction {
     }
 
     /// Returns `json` with the redacted values replaced.
-    pub(super) fn of(&self, json: &str) -> String {
+    pub(crate) fn of(&self, json: &str) -> String {
         self.split(json, WRAPPINGS, &mut |_| {})
     }
 
+    /// Returns `text` without the passwords and the redacted parameters of its URLs.
+    pub(crate) fn of_urls(&self, text: &str) -> String {
+        self.split_urls(text, &mut |_| {})
+    }
+
     /// Returns an event's redacted values, in each encoding in which an error might quote them.
-    pub(super) fn secrets(&self, event: &Envelope) -> Secrets {
+    pub(crate) fn secrets(&self, event: &Envelope) -> Secrets {
         let mut secrets = BTreeSet::new();
         for json in [event.payload.as_str(), event.headers.as_json()] {
             self.split(json, WRAPPINGS, &mut |value| {
@@ -125,7 +132,7 @@ impl Redaction {
                     shown.extend([token, ":\"", HIDDEN, "\""]);
                     Some(0)
                 }
-                (None, _) if token.contains('\\') || token.contains('@') => {
+                (None, _) if token.contains(['\\', '@', '=']) => {
                     shown.push_str(&self.inside_string(token, wrappings, hidden));
                     None
                 }
@@ -147,13 +154,13 @@ impl Redaction {
         shown
     }
 
-    /// Redacts the passwords of URLs and the fields of encoded JSON within a JSON string.
+    /// Redacts the secrets of URLs and the fields of encoded JSON within a JSON string.
     fn inside_string(&self, token: &str, wrappings: u8, hidden: &mut dyn FnMut(&str)) -> String {
         if self.is_off() {
             return token.to_owned();
         }
         let text: String = text_of(token);
-        let mut shown: String = without_passwords(&text);
+        let mut shown: String = self.split_urls(&text, hidden);
         if wrappings > 0 && token.contains('{') && token.contains('\\') {
             shown = self.split(&shown, wrappings - 1, hidden);
         }
@@ -162,6 +169,42 @@ impl Redaction {
         } else {
             serde_json::Value::from(shown).to_string()
         }
+    }
+
+    /// Like [`Self::of_urls`], and passes each removed parameter value to `hidden`. A URL may be relative.
+    fn split_urls(&self, text: &str, hidden: &mut dyn FnMut(&str)) -> String {
+        if self.is_off() {
+            return text.to_owned();
+        }
+        let (mut shown, mut rest) = (String::new(), text);
+        while let Some(start) = rest.find(['?', '&', '#']) {
+            let (before, after) = rest.split_at(start + 1);
+            shown.push_str(before);
+            rest = after;
+            let end = after.find(|c: char| !c.is_ascii_alphanumeric() && !"_-.;%[]".contains(c));
+            let (name, tail) = after.split_at(end.unwrap_or(after.len()));
+            let Some(tail) = tail
+                .strip_prefix('=')
+                .filter(|_| self.hides_parameter(name))
+            else {
+                continue;
+            };
+            let end = tail.find(|c: char| c.is_whitespace() || "&#\"'`<>()\\".contains(c));
+            // Punctuation after a URL belongs to the sentence.
+            let value = tail[..end.unwrap_or(tail.len())].trim_end_matches(['.', ',', ':', ';']);
+            if !value.is_empty() {
+                hidden(value);
+                shown.extend([name, "=", HIDDEN]);
+                rest = &tail[value.len()..];
+            }
+        }
+        without_passwords(&(shown + rest))
+    }
+
+    fn hides_parameter(&self, name: &str) -> bool {
+        let name = name.strip_prefix("amp;").unwrap_or(name);
+        let lower = name.to_ascii_lowercase();
+        PARAMETERS.contains(&&*lower) || lower.ends_with("signature") || self.hides(name)
     }
 
     fn hides(&self, field: &str) -> bool {
@@ -175,6 +218,43 @@ impl Redaction {
             })
         })
     }
+}
+
+/// Replaces the password of each URL in `text` with [`HIDDEN`].
+#[doc(alias = "mask")]
+#[must_use]
+pub fn without_passwords(text: &str) -> String {
+    let mut parts = text.split("://");
+    let mut shown: String = parts.next().unwrap_or_default().to_owned();
+    for part in parts {
+        shown.push_str("://");
+        let part = &without_password_parameters(part);
+        let end = part.find(|c: char| c.is_whitespace() || "/?#\"\\".contains(c));
+        let login: Option<&str> = part[..end.unwrap_or(part.len())]
+            .rsplit_once('@')
+            .map(|(login, _)| login);
+        match login.zip(login.and_then(|login| login.split_once(':'))) {
+            Some((login, (user, _))) => shown.extend([user, ":", HIDDEN, &part[login.len()..]]),
+            None => shown.push_str(part),
+        }
+    }
+    shown
+}
+
+/// Hides query parameters such as `password` and `sslpassword` in the URL with which `text` begins.
+fn without_password_parameters(text: &str) -> String {
+    let end = text.find(|c: char| c.is_whitespace() || "\"`\\".contains(c));
+    let (url, rest) = text.split_at(end.unwrap_or(text.len()));
+    let Some((base, query)) = url.split_once('?') else {
+        return text.to_owned();
+    };
+    let parameters = query.split('&').map(|pair| match pair.split_once('=') {
+        Some((name, _)) if name.to_ascii_lowercase().ends_with("password") => {
+            format!("{name}={}", HIDDEN)
+        }
+        _ => pair.to_owned(),
+    });
+    format!("{base}?{}{rest}", Vec::from_iter(parameters).join("&"))
 }
 
 /// The letters and digits of a name in lower case, and the places where a word may begin or end.
@@ -216,11 +296,11 @@ fn text_of(token: &str) -> String {
 
 /// The redacted values of one event.
 #[derive(Default)]
-pub(super) struct Secrets(BTreeSet<String>);
+pub(crate) struct Secrets(BTreeSet<String>);
 
 impl Secrets {
     /// Removes the values from `message`, including a partial value at the end of a truncated message.
-    pub(super) fn out_of(&self, message: &str) -> String {
+    pub(crate) fn out_of(&self, message: &str) -> String {
         let mut is_hidden = vec![false; message.len()];
         for secret in &self.0 {
             for (start, _) in message.match_indices(secret.as_str()) {

@@ -1,0 +1,64 @@
+//! Services and processes that have not named their source.
+
+use std::sync::Arc;
+
+use relaybus::store::EventStore;
+use relaybus::{RelayBus, Route};
+use relaybus_testing::InMemoryTransport;
+use relaybus_tests::database::TestDatabase;
+use relaybus_tests::deployment::{Opened, closed, opened};
+
+pub(crate) async fn a_route_sends_unnamed_events_under_its_own_source(database: &TestDatabase) {
+    database.open().await.setup().await.unwrap();
+    let broker = InMemoryTransport::new("broker");
+    let relay = async || {
+        RelayBus::builder(database.open().await)
+            .transport(Arc::new(broker.clone()))
+            .route(Route::to("broker", "accounts").event::<Opened>())
+    };
+    let error = relay().await.build().unwrap_err().to_string();
+    assert!(error.contains("`.source("), "{error}");
+    let relay = relay().await.source("accounts").build().unwrap();
+    relay.drain().await.unwrap();
+
+    let api = RelayBus::builder(database.open().await).build().unwrap();
+    api.publish_detached(opened(0)).id("1").await.unwrap();
+    for source in ["sql", "import"] {
+        let other = RelayBus::builder(database.open().await).source(source);
+        let other = other.build().unwrap();
+        other.publish_detached(opened(0)).id(source).await.unwrap();
+    }
+    relay.drain().await.unwrap();
+    let sent = broker.published_to("accounts");
+    assert_eq!(
+        Vec::from_iter(sent.iter().map(|one| (&*one.source, one.id.as_str()))),
+        [
+            ("accounts", "1"),
+            ("accounts/sql", "sql"),
+            ("import", "import")
+        ]
+    );
+}
+
+pub(crate) async fn naming_a_source_makes_no_old_id_new(database: &TestDatabase) {
+    database.open().await.setup().await.unwrap();
+    let unnamed = RelayBus::builder(database.open().await).build().unwrap();
+    let named = RelayBus::builder(database.open().await).source("accounts");
+    let named = named.build().unwrap();
+    let is_known = async |bus: &RelayBus<_>, id: &str, number| {
+        let published = bus.publish_detached(opened(number)).id(id).await;
+        published.unwrap().is_known()
+    };
+    assert!(!is_known(&unnamed, "old", 1).await);
+    assert!(is_known(&named, "old", 2).await);
+    let other_type = named.publish_detached(closed(1)).id("old").await;
+    assert!(!other_type.unwrap().is_known());
+
+    // A rolling deployment, or a rollback.
+    assert!(!is_known(&named, "new", 1).await);
+    assert!(is_known(&unnamed, "new", 1).await);
+    assert!(
+        !is_known(&unnamed, "new", 2).await,
+        "it may be another service's"
+    );
+}
