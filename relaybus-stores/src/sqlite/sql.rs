@@ -70,6 +70,7 @@ statements! {
         rows_of_session;
         sessions_of_another_clock;
         undo_batch;
+        unjoined;
         write_lock;
     }
 }
@@ -219,7 +220,7 @@ type VariantKey = (&'static str, SmallVec<[Part; 10]>);
 type Example = (&'static str, &'static str, &'static [Part]);
 
 /// Representative variants of the statements that are generated on demand, so that tests can check their query plans.
-const EXAMPLES: [Example; 18] = [
+const EXAMPLES: [Example; 19] = [
     ("append_one", "append_one", &[("rows", 1)]),
     (
         "append",
@@ -287,6 +288,11 @@ const EXAMPLES: [Example; 18] = [
         "bury_parked",
         "bury",
         &[("begin", 1), ("keys", 1), ("parks", 1), ("commit", 1)],
+    ),
+    (
+        "join_key",
+        "join_key",
+        &[("begin", 1), ("keys", 1), ("commit", 1)],
     ),
     ("free", "free", &[("rows", 2)]),
     ("free_own", "free", &[("own", 1), ("rows", 2)]),

@@ -1,8 +1,8 @@
 //! Contract tests for ordering: deliveries with the same handler and ordering key run one at a time, in commit order.
 
 use relaybus::store::{
-    AppendOutcome, Completed, DeliveryId, DeliveryQuery, Requeued, RunPart, Settled,
-    StoreTransaction, Verdict,
+    AppendOutcome, Claimed, Completed, DeliveryId, DeliveryQuery, PurgeRequest, Requeued, RunPart,
+    Settled, Settlement, StoreTransaction, Verdict,
 };
 use relaybus::{event::OrderingKey, store::EventStore};
 
@@ -371,6 +371,94 @@ pub async fn an_event_outside_the_order_holds_nothing_up<F: StoreFactory>(f: &F)
     worker.finish(&beside.lease);
     assert_eq!(ids(&worker.claim(10, at(61)).await), ["alone"]);
     assert_eq!(worker.complete(&head, at(61)).await, Settled::Applied);
+    rig.close().await;
+}
+
+/// Checks that each handler's delivery of an unordered event joins behind its key's unfinished deliveries and before
+/// later ones. A repeated join changes nothing, even while the delivery is claimed again, and a purge keeps the event.
+pub async fn a_joined_delivery_takes_the_last_place_of_its_key<F: StoreFactory>(f: &F) {
+    let rig = Rig::open(f).await;
+    let of_both = |id| event(id).key("k").to(&["h", "i"]);
+    rig.append(
+        [
+            of_both("delayed").due(at(10)).unordered(),
+            of_both("e1").due(at(20)),
+        ],
+        at(0),
+    )
+    .await;
+    let mut worker = rig.worker(&["h", "i"], at(10)).await;
+    let joins = Vec::from_iter(
+        worker
+            .claim_all(2, at(10))
+            .await
+            .into_iter()
+            .map(|claimed| {
+                let key = claimed
+                    .event
+                    .key
+                    .clone()
+                    .expect("the envelope keeps its key");
+                Settlement::new(claimed.lease, Verdict::Join { key })
+            }),
+    );
+    worker.settle_many(&joins, at(10)).await;
+    rig.append([of_both("e2")], at(11)).await;
+    worker.expect_nothing(at(12)).await;
+    let mut purge = PurgeRequest::new(100);
+    purge.completed_before = Some(at(1_000_000));
+    assert_eq!(rig.store().purge(&purge).await.unwrap().events, 0);
+
+    for expected in ["e1", "delayed", "e2"] {
+        let claimed = worker.claim_all(2, at(20)).await;
+        assert_eq!(ids(&claimed), [expected; 2]);
+        worker.settle_many(&joins, at(20)).await;
+        worker.expect_nothing(at(20)).await;
+        for one in &claimed {
+            assert_eq!((one.attempts, one.lease.token.claims), (0, 0));
+            assert_eq!(worker.complete(one, at(20)).await, Settled::Applied);
+        }
+    }
+    rig.close().await;
+}
+
+/// Checks that delayed events of one key keep their order if the worker that holds the later one joins it first, or if
+/// one handler is ahead of another.
+pub async fn delayed_events_of_a_key_join_it_in_order<F: StoreFactory>(f: &F) {
+    let rig = Rig::open(f).await;
+    let delayed = |id| event(id).key("k").to(&["h", "i"]).due(at(10)).unordered();
+    rig.append(["e1", "e2", "e3"].map(delayed), at(0)).await;
+    let join = |claimed: &Claimed| {
+        let key = claimed
+            .event
+            .key
+            .clone()
+            .expect("the envelope keeps its key");
+        Settlement::new(claimed.lease.clone(), Verdict::Join { key })
+    };
+    let mut workers = [
+        rig.worker(&["h"], at(10)).await,
+        rig.worker(&["h"], at(10)).await,
+        rig.worker(&["i"], at(10)).await,
+    ];
+    let mut handled = [Vec::new(), Vec::new()];
+    for _ in 0..30 {
+        let mut claims = Vec::new();
+        for worker in &mut workers {
+            claims.push(worker.claim(1, at(10)).await);
+        }
+        for (index, claimed) in claims.iter().enumerate().rev() {
+            for one in claimed {
+                if one.lease.key.is_none() {
+                    workers[index].settle_many(&[join(one)], at(10)).await;
+                } else {
+                    workers[index].complete(one, at(10)).await;
+                    handled[index / 2].push(one.event.id.to_string());
+                }
+            }
+        }
+    }
+    assert_eq!(handled, [["e1", "e2", "e3"]; 2]);
     rig.close().await;
 }
 

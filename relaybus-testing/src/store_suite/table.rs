@@ -158,6 +158,8 @@ macro_rules! store_cases {
                 requeued_deliveries_run_in_their_order
                 an_event_outside_the_order_holds_nothing_up
                 an_event_outside_the_order_stays_outside
+                a_joined_delivery_takes_the_last_place_of_its_key
+                delayed_events_of_a_key_join_it_in_order
             }
             runs {
                 a_run_has_the_next_deliveries_of_its_key

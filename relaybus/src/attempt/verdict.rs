@@ -398,7 +398,7 @@ mod tests {
                     Verdict::Postpone { .. } => "again for free",
                     Verdict::Bury { charge: true, .. } => "dead",
                     Verdict::Bury { charge: false, .. } => "dead, uncharged",
-                    Verdict::Release => "back",
+                    Verdict::Release | Verdict::Join { .. } => "back",
                 };
                 let trouble = match judgement.trouble {
                     None | Some(Trouble::Conflict) => "",

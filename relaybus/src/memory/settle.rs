@@ -3,8 +3,11 @@
 //! Whatever happens to a delivery of a run, the ones behind it leave the session with it, unless it
 //! completed and the run goes on: nothing of a key is held beside an earlier one that is pending.
 
+use std::collections::BTreeMap;
+
 use super::state::{Place, State, Status};
 use crate::clock::Timestamp;
+use crate::event::{EventId, OrderingKey};
 use crate::store::operate::{ErrorId, FAILURES_KEPT, Failure};
 use crate::store::{Completed, Lease, RunPart, Settled, Settlement, Verdict};
 
@@ -52,6 +55,13 @@ impl State {
             self.rate_limits.forget_expired(now);
             self.rate_limits.add(limit);
         }
+        if let Verdict::Join { key } = &settlement.verdict {
+            for earlier in self.claimed_before(&settlement.lease, key) {
+                self.join(&earlier, key);
+            }
+            self.join(&settlement.lease.event_id, key);
+            return Settled::Applied;
+        }
         let settled = match self.fence_for(session, &settlement.lease) {
             Ok(place) => {
                 self.drop_behind(place);
@@ -78,9 +88,22 @@ impl State {
         lease.key.is_some() && session.is_some_and(|row| row.parking.contains(&lease.handler))
     }
 
+    /// Returns the unordered events of `key` that any session has claimed, and that were due before `lease`, in order.
+    fn claimed_before(&self, lease: &Lease, key: &OrderingKey) -> Vec<EventId> {
+        let held = self.sessions.values().flat_map(|session| &session.held);
+        let earlier = held.filter_map(|place| {
+            let row = self.events.get(&place.position)?;
+            let order = (row.due_at, place.position);
+            let is_outside = row.key.is_none() && row.event.key.as_ref() == Some(key);
+            (is_outside && order < (lease.due_at, lease.position))
+                .then(|| (order, row.event.id.clone()))
+        });
+        BTreeMap::from_iter(earlier).into_values().collect()
+    }
+
     fn end_claim(&mut self, place: Place, verdict: &Verdict, is_parked: bool, now: Timestamp) {
         let (error, charge, due_at) = match verdict {
-            Verdict::Release => return self.give_back(place),
+            Verdict::Release | Verdict::Join { .. } => return self.give_back(place),
             Verdict::Reschedule { due_at, error } => (error, 1, Some(*due_at)),
             Verdict::Postpone { due_at, error } => (error, 0, Some(*due_at)),
             Verdict::Bury { error, charge } => (error, u32::from(*charge), None),

@@ -19,7 +19,7 @@ use crate::handler_id::HandlerId;
 use crate::store::operate::{ErrorId, Failure, Pause, PauseTarget, Record, ReportKind};
 use crate::store::queues::QueueId;
 use crate::store::subscriptions::Subscription;
-use crate::store::{AfterCrash, PauseSet, RateLimits};
+use crate::store::{AfterCrash, PauseSet, RateLimits, lane_of};
 
 /// Where a delivery is: the queue of its handler and the position of its event.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
@@ -360,6 +360,41 @@ impl State {
             self.queues[queue].due.set_queue(place.position, name);
         }
         self.queues[queue].reindex(key, (due_at, place.position), None, Some(status));
+    }
+
+    /// Moves an unordered event to the end of its key. A position belongs to the event, so all its deliveries move, and
+    /// those that are claimed become pending.
+    pub(super) fn join(&mut self, event: &EventId, key: &OrderingKey) {
+        let position = self.ids.get(event).copied().unwrap_or_default();
+        let Some(row) = self.events.get(&position).filter(|row| row.key.is_none()) else {
+            return;
+        };
+        let mut deliveries = row.deliveries.clone();
+        for delivery in &mut deliveries {
+            self.set_status(
+                Place {
+                    queue: delivery.queue,
+                    position,
+                },
+                None,
+                |_| {},
+            );
+            if holder(Some(delivery.status)).is_some() {
+                delivery.status = Status::Pending;
+            }
+        }
+        let Some(mut row) = self.events.remove(&position) else {
+            return;
+        };
+        self.last_position += 1;
+        for delivery in &deliveries {
+            let entry = (delivery.due_at, self.last_position);
+            self.queues[delivery.queue].reindex(Some(key), entry, None, Some(delivery.status));
+        }
+        (row.key, row.lane, row.deliveries) =
+            (Some(key.clone()), lane_of(key.as_str()), deliveries);
+        self.ids.insert(event.clone(), self.last_position);
+        self.events.insert(self.last_position, row);
     }
 
     /// Changes the status of a delivery, or removes it (`None`), and every index with it.

@@ -254,9 +254,8 @@ macro_rules! publish_settings {
 
             /// Delays delivery by a [`Duration`](std::time::Duration), or by a string such as `"5m"`.
             ///
-            /// By default, a delayed event is exempt from per-key ordering, even though it keeps its ordering key.
-            /// Later events with the same key do not wait for it, and may run at the same time as it. Use
-            /// [`Self::in_order`] to keep the order.
+            /// The event blocks nothing while it waits. When it is due, it joins the end of its ordering key. Use
+            /// [`Self::in_order`] if the key's later events must wait for it from the start.
             #[doc(alias = "schedule")]
             pub fn delay(mut self, delay: impl IntoDuration) -> Self {
                 self.settings.delay(delay);

@@ -71,7 +71,7 @@ pub struct NewEvent {
     /// Whether the bus has just generated the event's id. If `true`, the store can assume that no stored event has the
     /// same id.
     pub fresh_id: bool,
-    /// Whether the event's deliveries are exempt from per-key ordering.
+    /// Whether the event's deliveries are exempt from per-key ordering until they [join](super::Verdict::Join) their key.
     ///
     /// Such deliveries neither wait for other deliveries with the same key nor block them. The envelope still
     /// carries the key.

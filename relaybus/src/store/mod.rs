@@ -52,8 +52,8 @@
 //! 4. *Ordered*: a delivery with a key can be claimed only when no earlier delivery with the same handler and key
 //!    is unfinished. "Earlier" means committed earlier. Dead-lettering a delivery unblocks the later ones,
 //!    unless it [parks the key](#parked-keys). The
-//!    deliveries of an unordered event ([`NewEvent::is_unordered`]) have no key, including deliveries that are
-//!    added later.
+//!    deliveries of an unordered event ([`NewEvent::is_unordered`]) have no key until they
+//!    [join](#delayed-events) it, including deliveries that are added later.
 //! 5. *Single owner*: at most one live session is processing a delivery at any time.
 //! 6. *Crashes count as attempts*: when a session ends without being closed, one attempt is counted for each
 //!    delivery that it may have started. These are all its deliveries without a key, and the first unfinished
@@ -69,6 +69,22 @@
 //! In a store that assigns lanes to sessions, a session may not see unclaimed deliveries in another session's
 //! lanes. The trait only guarantees that a session that keeps calling `turn` eventually claims every delivery that
 //! no other session holds.
+//!
+//! # Delayed events
+//!
+//! A delayed event with a key is stored as unordered, so that it blocks nothing. The dispatcher that claims its delivery
+//! does not run it, but settles it with [`Verdict::Join`].
+//!
+//! **Invariant:** a handler gets an event with a key only through a delivery that has that key. A joined delivery follows
+//! every delivery of its key that had committed, and precedes those that are published afterwards.
+//!
+//! | Interleaving | Rule |
+//! | --- | --- |
+//! | A crash before the join | The delivery is claimed without a key again. The join itself is one atomic write. |
+//! | A repeated or late join | It matches only a delivery without a key, so it cannot end a later claim. |
+//! | A publisher's transaction on the key is open | The join takes no lock, and either event may be first. |
+//! | Several delayed events of a key are due | The dispatcher joins them in due order. They share their key's lane, and a store without lanes first joins the earlier ones that other workers hold. |
+//! | A worker of release 0.11.0 claims the delivery | It runs outside the order, unless it has already joined. |
 //!
 //! # Parked keys
 //!

@@ -3,6 +3,7 @@
 use super::lease::Lease;
 use super::pauses::RateLimit;
 use crate::clock::Timestamp;
+use crate::event::OrderingKey;
 
 /// A delivery whose handler succeeded.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -98,6 +99,13 @@ pub enum Verdict {
     },
     /// Returns the delivery to the queue with its due time unchanged. No attempt is counted.
     Release,
+    /// Makes the delivery of an [unordered](super::NewEvent::is_unordered) event the last of its key, pending and due. Its
+    /// handler has not started, so neither an attempt nor a claim is counted. The result has no meaning: a delivery that
+    /// did not join is claimed without a key again. See [Delayed events](super#delayed-events).
+    Join {
+        /// The ordering key in the event's envelope.
+        key: OrderingKey,
+    },
 }
 
 /// The result of recording a delivery's outcome. The store applies the write only if the worker's lease on the delivery

@@ -433,7 +433,7 @@ impl Model {
             Verdict::Reschedule { error, .. } => (error, true),
             Verdict::Postpone { error, .. } => (error, false),
             Verdict::Bury { error, charge } => (error, *charge),
-            Verdict::Release => return,
+            Verdict::Release | Verdict::Join { .. } => return,
         };
         let started = self
             .deliveries
@@ -548,7 +548,7 @@ impl Delivery {
     fn settle(&mut self, verdict: &Verdict, process: &str) {
         let started = matches!(&self.status, Status::Held(hold) if hold.started);
         match verdict {
-            Verdict::Release | Verdict::Postpone { .. } => {
+            Verdict::Release | Verdict::Postpone { .. } | Verdict::Join { .. } => {
                 self.uncharged += u32::from(started);
                 self.status = Status::Pending;
             }

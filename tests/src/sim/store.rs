@@ -209,6 +209,7 @@ impl SimStore {
                 Verdict::Postpone { due_at, .. } => format!("postpones to {due_at}"),
                 Verdict::Bury { .. } => "buries".to_owned(),
                 Verdict::Release => "releases".to_owned(),
+                Verdict::Join { .. } => "joins".to_owned(),
             };
             let (lease, rest) = (label(&settlement.lease), settlement.rest.len());
             self.say(format_args!(

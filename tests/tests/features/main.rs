@@ -13,6 +13,7 @@ mod at_rest;
 mod batches;
 mod changes;
 mod checks;
+mod delays;
 mod failures;
 mod jobs;
 mod limits;
@@ -49,6 +50,8 @@ macro_rules! on {
             subscriptions::workers_that_start_after_the_api_get_its_events_in_key_order
             subscriptions::drain_handles_what_another_bus_published
             subscriptions::a_backfill_adds_and_an_unsubscribe_discards_hundreds_of_deliveries
+            delays::delayed_events_of_a_key_run_one_at_a_time_in_the_order_of_their_due_times
+            delays::a_delayed_event_waits_behind_what_was_published_before_it_was_due
             scheduling::higher_priorities_run_first_and_tenants_alternate
             scheduling::a_backlog_delays_neither_high_priority_nor_a_new_tenant
             scheduling::a_rate_limit_applies_to_every_worker_until_an_operator_resumes_the_handler

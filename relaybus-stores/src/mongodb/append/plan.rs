@@ -126,7 +126,10 @@ impl<'b> Plan<'b> {
         } else {
             cstr!("u")
         };
-        let lane = lane(&planned.event.envelope.id, planned.key.as_ref());
+        let lane = lane(
+            &planned.event.envelope.id,
+            planned.key.as_ref().or(planned.unordered_key.as_ref()),
+        );
         document.append(cstr!("h"), handler.as_str());
         document.append(due, self.by_store_clock(due_at));
         document.append(cstr!("l"), i32::from(bucket_of(lane)));

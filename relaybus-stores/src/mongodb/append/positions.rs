@@ -71,7 +71,7 @@ impl Inner {
         Ok(())
     }
 
-    fn reserve(&self, count: usize, now: Timestamp) -> i64 {
+    pub(crate) fn reserve(&self, count: usize, now: Timestamp) -> i64 {
         let mut next = lock(&self.next_position);
         let first = (position_at(now) + i64::from(random_byte())).max(*next);
         *next = first + long(count);

@@ -8,7 +8,7 @@
 //! | Field | Belongs to | Meaning |
 //! | --- | --- | --- |
 //! | `n`, `t` | both | the position (a number that orders events as they were stored); the event type |
-//! | `k` or `ko` | both | the ordering key; `ko` if the event is exempt from per-key ordering |
+//! | `k` or `ko` | both | the ordering key; `ko` until a delayed delivery has joined its key |
 //! | `b` | both | the size of payload and headers in bytes, only for a large event |
 //! | `at`, `oc`, `s`, `co`, `ca` | event | time stored, time occurred, source, correlation id, causation id |
 //! | `da` | event | the due time, if the event was published with a delay |
@@ -263,8 +263,11 @@ impl Row {
     /// session in the fencing token.
     pub(crate) fn lease(&self, epoch: i64) -> Option<Lease> {
         let event = self.event_id.clone()?;
+        // A delayed delivery is in the bucket of its id or of its key, depending on the release that stored it.
+        let lane = lane(&event, self.key.as_ref());
+        let other = self.bucket.filter(|bucket| *bucket != bucket_of(lane));
         let token = LeaseToken {
-            lane: lane(&event, self.key.as_ref()),
+            lane: other.map_or(lane, |bucket| bucket << 3),
             epoch,
             claims: self.claims,
         };

@@ -104,7 +104,10 @@ impl Inner {
                 continue;
             };
             let due_at = row.delayed_until.map_or(now, |due_at| due_at.max(now));
-            let bucket = i32::from(bucket_of(lane(&event, row.key.as_ref())));
+            let bucket = i32::from(bucket_of(lane(
+                &event,
+                row.key.as_ref().or(row.unordered_key.as_ref()),
+            )));
             let mut pending = doc! { due_field(row.key.as_ref()): due_at.as_micros(), "l": bucket };
             if due_at > now {
                 pending.insert("y", true);

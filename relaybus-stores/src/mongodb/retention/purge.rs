@@ -106,7 +106,8 @@ impl Inner {
             .server
             .query(filter)
             .top(limit, doc! { "at": 1, "n": 1 });
-        let fields = doc! { "at": 1, "n": 1, "hs": 1, "g": 1, "h": 1, "l": 1, "x": 1, "z": 1 };
+        let fields =
+            doc! { "at": 1, "n": 1, "hs": 1, "g": 1, "h": 1, "l": 1, "x": 1, "z": 1, "da": 1 };
         let projected = query.then(doc! { "$project": fields });
         rows(commands.fetch(vec![projected]).await?)
     }
@@ -119,7 +120,12 @@ impl Inner {
         purged: &mut Purged,
     ) -> Result<()> {
         let stays = |row: &Row| row.is_unfinished() || row.completed_at >= Some(cutoff);
-        events.retain(|event| !stays(event));
+        // A delivery that joins its key gets a new position, so its slack begins when it is due.
+        let is_recent = |event: &Row| {
+            event.delayed_until >= Some(cutoff.before(COMPLETION_SLACK))
+                && event.handlers.len() > usize::from(event.completed_at.is_some())
+        };
+        events.retain(|event| !stays(event) && !is_recent(event));
         let ids = events.iter().flat_map(separate_ids).collect();
         let mut separate = commands.row_states(ids).await?;
         let kept: HashSet<_> = separate

@@ -29,7 +29,7 @@ use relaybus::registry::HandlerId;
 use relaybus::store::operate::{ErrorId, FAILURES_KEPT, Failure};
 use relaybus::store::{
     Completed, DeliveryId, Lease, LeaseState, RunPart, Settled, Settlement, StoreTransaction,
-    Verdict,
+    Verdict, lane_of,
 };
 use relaybus::{Result, clock::Timestamp};
 
@@ -41,7 +41,7 @@ use super::inner::Inner;
 use super::lease::reservation::without_delay;
 use super::lease::session::{AlsoUntrack, MongoSession};
 use crate::mongodb::encoding::documents::{
-    PARKED, Row, due_field, fence, id_of, is_separate, is_stored_before, long,
+    PARKED, Row, bucket_of, due_field, fence, id_of, is_separate, is_stored_before, long,
 };
 
 /// Keeps a purge from deleting an event too early when the event's completion time is unknown.
@@ -217,7 +217,8 @@ impl Inner {
             let rest = one.rest.iter().map(|behind| (behind, &Verdict::Release));
             for (lease, verdict) in std::iter::once((&one.lease, &one.verdict)).chain(rest) {
                 let parks = one.may_park && session.parks(&lease.handler, lease.key.as_ref());
-                let mut change = verdict_update(verdict, lease, parks, now);
+                let mut change =
+                    verdict_update(verdict, lease, parks, now, || self.reserve(1, now));
                 if !one.rest.is_empty() {
                     change.insert("$max", doc! { "rj": lease.token.claims + 1 });
                 }
@@ -226,7 +227,15 @@ impl Inner {
         }
         let changes: Vec<_> = verdicts
             .iter()
-            .map(|(lease, _, change)| (fence_of(lease), change.clone()))
+            .map(|(lease, verdict, change)| {
+                let mut filter = fence_of(lease);
+                if matches!(verdict, Verdict::Join { .. }) {
+                    // A join leaves the claim counter as it is, so the session's document must stop listing the delivery.
+                    session.document.is_dirty = true;
+                    filter.insert("k", Bson::Null);
+                }
+                (filter, change.clone())
+            })
             .collect();
         let mut commands = self.commands(session, "record the outcome of deliveries");
         self.add_rate_limits(&mut commands, settlements, now)
@@ -262,7 +271,7 @@ impl Inner {
             let due_at = match verdict {
                 Verdict::Reschedule { due_at, .. } | Verdict::Postpone { due_at, .. } => *due_at,
                 Verdict::Bury { .. } => now,
-                Verdict::Release => lease.due_at,
+                Verdict::Release | Verdict::Join { .. } => lease.due_at,
             };
             for lease in std::iter::once(lease).chain(rest) {
                 session.untrack_and_rescan(lease, due_at);
@@ -272,8 +281,14 @@ impl Inner {
     }
 }
 
-/// Returns the update that applies a verdict (retry, postpone, dead-letter or release) to the lease's delivery.
-fn verdict_update(verdict: &Verdict, lease: &Lease, parks: bool, now: Timestamp) -> Document {
+/// Returns the update that applies a verdict to the lease's delivery.
+fn verdict_update(
+    verdict: &Verdict,
+    lease: &Lease,
+    parks: bool,
+    now: Timestamp,
+    next_position: impl FnOnce() -> i64,
+) -> Document {
     let due = due_field(lease.key.as_ref());
     let is_charged = matches!(
         verdict,
@@ -291,6 +306,13 @@ fn verdict_update(verdict: &Verdict, lease: &Lease, parks: bool, now: Timestamp)
         ),
         Verdict::Bury { error, .. } => (dead_letter_update(&lease.handler, due, error, now), error),
         Verdict::Release => return doc! { "$inc": counts, "$unset": { "y": 1 } },
+        Verdict::Join { key } => {
+            let bucket = i32::from(bucket_of(lane_of(key.as_str())));
+            return doc! {
+                "$set": { "k": key.as_str(), "n": next_position(), "d": now.as_micros(), "l": bucket },
+                "$unset": { "ko": 1, "u": 1, "y": 1, "q": 1, "tn": 1 },
+            };
+        }
     };
     // The field `ff` keeps the delivery's first failure, and `fl` its latest ones. `$min` selects the first because
     // BSON documents compare by their first field, here the claim counter `c`, which only increases.

@@ -179,8 +179,9 @@ impl NewDeliveries {
         self.handlers.push(handler);
         self.sequences.push(known.sequence);
         self.keys.push(key.map(key_hash));
-        self.lanes
-            .push(i16::from(lane_of(key.unwrap_or(row.id_text()))));
+        self.lanes.push(i16::from(lane_of(
+            known.key.as_deref().unwrap_or(row.id_text()),
+        )));
         self.due.push(Some(row.due()));
         self.stored = row.publisher_time();
     }

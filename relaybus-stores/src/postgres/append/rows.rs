@@ -132,7 +132,9 @@ impl<'e> Row<'e> {
     }
 
     fn lane(&self) -> i16 {
-        i16::from(lane_of(self.order_key().unwrap_or_else(|| self.id_text())))
+        i16::from(lane_of(
+            self.envelope_key().unwrap_or_else(|| self.id_text()),
+        ))
     }
 
     fn occurred(&self) -> Option<Timestamp> {

@@ -240,7 +240,10 @@ impl InFlight {
     /// Returns the in-flight delivery of this lease, if the session holds it under the same fencing token.
     pub(crate) fn holds(&self, lease: &Lease) -> Option<&Held> {
         let held = self.held.get(&lease.position);
-        held.filter(|held| held.claims == lease.token.claims)
+        // A join changes the key instead of the token.
+        held.filter(|held| {
+            held.claims == lease.token.claims && held.key.is_some() == lease.key.is_some()
+        })
     }
 
     /// Returns the ids of the other in-flight deliveries in the run of the delivery `id`.

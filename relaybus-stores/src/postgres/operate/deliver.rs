@@ -31,11 +31,11 @@ pub(super) async fn deliver(
         }
         let id: Vec<u8> = row.try_get("id")?;
         let sequence: Option<i64> = row.try_get("sequence")?;
-        let key: Option<&str> = sequence.and(row.try_get("key")?);
+        let key: Option<&str> = row.try_get("key")?;
         let delayed_until: Option<Time> = row.try_get_unchecked("due_at")?;
         let text = decode_id(&id).unwrap_or_default();
         lanes.push(i16::from(lane_of(key.unwrap_or(&text))));
-        keys.push(key.map(key_hash));
+        keys.push(sequence.and(key).map(key_hash));
         due_times.push(delayed_until.map_or(now.into(), |due_at| due_at.max(now.into())));
         sequences.push(sequence);
         ids.push(id);

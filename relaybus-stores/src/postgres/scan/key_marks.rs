@@ -17,8 +17,8 @@
 //!
 //! - *A crash or a failover undoes completions.* Marks are valid only on the server that they came from, and the
 //!   session forgets them with its connection.
-//! - *Release 0.3.0 or earlier adds a delivery to a stored event*, which is then not in that index. The session forgets
-//!   the key's mark when its scan in due order finds that delivery.
+//! - *A publisher commits after a delayed delivery has joined its key* with a higher sequence number. The session forgets
+//!   the key's mark when its scan in due order finds the publisher's delivery.
 
 use std::collections::HashMap;
 

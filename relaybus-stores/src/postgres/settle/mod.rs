@@ -27,7 +27,7 @@ use std::collections::{HashMap, HashSet};
 use std::time::Duration;
 
 use relaybus::store::operate::{ErrorId, Failure};
-use relaybus::store::{Completed, Lease, Settled, Settlement, Verdict};
+use relaybus::store::{Completed, Lease, Settled, Settlement, Verdict, lane_of};
 use relaybus::{Error, Result, clock::Timestamp};
 use sqlx::Row;
 
@@ -37,7 +37,7 @@ use super::connection::values::{PgValue, Values};
 use super::error::store_error;
 use super::inner::Inner;
 use super::lease::session::{PostgresSession, columns_of};
-use crate::postgres::encoding::args::{Tid, Time};
+use crate::postgres::encoding::args::{Tid, Time, key_hash};
 use crate::postgres::encoding::decode::first_or_default;
 
 const SETTLING: &str = "record the outcome of deliveries";
@@ -64,13 +64,23 @@ struct SettledRow {
     due: Option<Time>,
     error: Option<String>,
     error_id: Option<i32>,
+    joins: Option<Join>,
     /// Whether the session still has the delivery in flight under the lease that is being settled. `false` if the
     /// session no longer holds the delivery, or has claimed it again under a newer lease.
     held: bool,
 }
 
+/// The key that a delayed delivery joins.
+#[derive(Clone, Copy)]
+struct Join {
+    key: i64,
+    lane: u8,
+    was_due_at: Timestamp,
+}
+
 impl SettledRow {
-    fn of(lease: &Lease, (tid, held): (Tid, bool), verdict: &Verdict) -> Self {
+    fn of(lease: &Lease, (tid, held): (Tid, bool), verdict: &Verdict, now: Timestamp) -> Self {
+        let mut joins = None;
         let (charge, dead, due, error) = match verdict {
             Verdict::Reschedule { due_at, error } => {
                 (1, false, Some(Time::from(*due_at)), Some(error.clone()))
@@ -82,6 +92,15 @@ impl SettledRow {
                 (i32::from(*charge), true, None, Some(error.clone()))
             }
             Verdict::Release => (0, false, None, None),
+            // The lane's owner may have scanned past the old due time.
+            Verdict::Join { key } => {
+                joins = Some(Join {
+                    key: key_hash(key.as_str()),
+                    lane: lane_of(key.as_str()),
+                    was_due_at: lease.due_at,
+                });
+                (0, false, Some(Time::from(now)), None)
+            }
         };
         let dead_letter_error = error.as_deref().filter(|_| dead);
         Self {
@@ -94,6 +113,7 @@ impl SettledRow {
             due,
             error_id: dead_letter_error.map(|error| ErrorId::of(&lease.handler, error).0),
             error,
+            joins,
             held,
         }
     }
@@ -141,11 +161,11 @@ impl Inner {
             let tid = self.tid_of(session, &settlement.lease).await?;
             settled.push(SettledRow {
                 may_park: settlement.may_park,
-                ..SettledRow::of(&settlement.lease, tid, &settlement.verdict)
+                ..SettledRow::of(&settlement.lease, tid, &settlement.verdict, now)
             });
             for lease in &settlement.rest {
                 let tid = self.tid_of(session, lease).await?;
-                settled.push(SettledRow::of(lease, tid, &Verdict::Release));
+                settled.push(SettledRow::of(lease, tid, &Verdict::Release, now));
             }
             if !settlement.rest.is_empty() {
                 settled[first..].iter_mut().for_each(SettledRow::let_rejoin);
@@ -178,6 +198,11 @@ impl Inner {
             {
                 let due_at = held.due_at.into();
                 session.scanner.released(index, due_at, row.id);
+            }
+            if let Some((held, join)) = held.zip(row.joins)
+                && let Some(index) = session.index_of_number(held.handler)
+            {
+                session.scanner.key_freed(index, join.key, join.lane);
             }
             session.forget(row.id);
         }
@@ -216,7 +241,8 @@ impl Inner {
         now: Timestamp,
     ) -> Result<HashSet<i64>> {
         let failed = |error| store_error(SETTLING, error);
-        settled.sort_by_key(|row| row.id);
+        // Joins get their sequence numbers in this order.
+        settled.sort_by_key(|row| (row.joins.map(|join| join.was_due_at), row.id));
         let number = session.row.next_statement_number();
         let running = session.in_flight.running(ended);
         let failure = |one: &SettledRow| Some(Failure::line(now, one.error.as_deref()?));
@@ -234,7 +260,12 @@ impl Inner {
             .bind("due", column(&settled, |one| one.due))
             .bind("errors", column(&settled, |one| one.error.as_deref()))
             .bind("error_ids", column(&settled, |one| one.error_id))
-            .bind("failures", column(&settled, failure));
+            .bind("failures", column(&settled, failure))
+            .bind("keys", column(&settled, |one| Some(one.joins?.key)))
+            .bind(
+                "lanes",
+                column(&settled, |one| Some(i16::from(one.joins?.lane))),
+            );
         let (statement, binds) =
             session.dead_lettering(&self.sql.settle, &self.sql.settle_parking, binds);
         if std::mem::replace(&mut session.in_flight.uncertain, true) {

@@ -1,20 +1,26 @@
 -- Statements that complete, retry, release or dead-letter deliveries, look them up, and adjust them after a clock jump.
 
 -- name: settle
--- Retries, releases or dead-letters deliveries, and updates the session's in-flight list in the same statement.
--- binds: owner turn running now at ids claims charges dead may_park due errors error_ids failures parking
+-- Retries, releases or dead-letters deliveries, and updates the session's in-flight list in the same statement. A delivery
+-- with a value in `keys` joins that key.
+-- binds: owner turn running now at ids claims charges dead may_park due errors error_ids failures keys lanes parking
 WITH me AS MATERIALIZED (
   UPDATE {sessions} SET turn = :turn, in_flight = :running::bigint[] WHERE owner = :owner AND turn < :turn RETURNING 1
 ), s AS MATERIALIZED (
-  SELECT * FROM unnest(:at::tid[], :ids::bigint[], :claims::int[], :charges::int[], :dead::boolean[], :may_park::boolean[], :due::timestamptz[],
-    :errors::text[], :error_ids::int[], :failures::text[]) AS t(at, id, claims, charge, dead, may_park, due, error, error_id, failure)
+  SELECT *, CASE WHEN key IS NOT NULL THEN nextval({numbers_literal}) END AS sequence
+  FROM unnest(:at::tid[], :ids::bigint[], :claims::int[], :charges::int[], :dead::boolean[], :may_park::boolean[], :due::timestamptz[],
+    :errors::text[], :error_ids::int[], :failures::text[], :keys::bigint[], :lanes::smallint[])
+    AS t(at, id, claims, charge, dead, may_park, due, error, error_id, failure, key, lane)
 ), u AS (
-  UPDATE {deliveries} t SET claims = t.claims + 1, attempts = t.attempts + s.charge, dead = s.dead,
+  UPDATE {deliveries} t SET claims = t.claims + (s.key IS NULL)::int, attempts = t.attempts + s.charge, dead = s.dead,
+    key = coalesce(s.key, t.key), sequence = coalesce(s.sequence, t.sequence), lane = coalesce(s.lane, t.lane),{#queues}
+    queue = CASE WHEN s.key IS NULL THEN t.queue ELSE '1' END, tenant = CASE WHEN s.key IS NULL THEN t.tenant END,{/queues}
     available_at = coalesce(s.due, least(t.available_at, :now::timestamptz)), last_error = coalesce(s.error::json, t.last_error),
-    updated_at = CASE WHEN s.error IS NULL AND t.available_at <= :now::timestamptz THEN t.updated_at ELSE :now::timestamptz END,
+    updated_at = CASE WHEN s.due IS NULL AND s.error IS NULL AND t.available_at <= :now::timestamptz THEN t.updated_at ELSE :now::timestamptz END,
     error_id = s.error_id, failures = CASE WHEN s.failure IS NULL THEN t.failures
       WHEN cardinality(t.failures) >= {failures_kept} THEN t.failures[1:1] || t.failures[3:] || s.failure ELSE t.failures || s.failure END{>parks}
   FROM s WHERE EXISTS (SELECT 1 FROM me) AND t.ctid = s.at AND t.id + 0 = s.id AND t.claims = s.claims AND NOT t.dead
+    AND (s.key IS NULL OR t.key IS NULL)
   RETURNING t.id
 )
 SELECT EXISTS (SELECT 1 FROM me) AS alive, (SELECT array_agg(id) FROM u) AS applied

@@ -104,18 +104,23 @@ impl SubscriptionStore for Inner {
                     seq: row.try_get("seq")?,
                     ..PageCursor::default()
                 };
-                Ok((summary(row)?, cursor))
+                Ok((
+                    (summary(row)?, row.try_get::<bool, _>("has_joined")?),
+                    cursor,
+                ))
             };
             let found = self.fetch(statement, binds, read).await?;
             let Page { items, next } = page_of(list, found, limit.max(1));
+            let has_joined = items.iter().any(|(_, has_joined)| *has_joined);
             let items = Vec::from_iter(
                 items
                     .into_iter()
-                    .flatten()
+                    .filter_map(|(event, _)| event)
                     .filter(|event| Some(event.stored_at) >= since),
             );
             // Publishers read the clock before they get the write lock, so one older event does not end the scan.
-            let next = next.filter(|_| since.is_none() || !items.is_empty());
+            // Nor does a delayed event, which moves to the end when it joins its key.
+            let next = next.filter(|_| since.is_none() || has_joined || !items.is_empty());
             Ok(Page { items, next })
         })
     }

@@ -10,12 +10,14 @@
 //! Order: an earlier delivery of a key can arrive while the key's head is claimed, for example through a requeue. When
 //! that claim ends, the earlier delivery becomes the head.
 
+mod join;
 pub(super) mod rate_limits;
 
 use relaybus::store::operate::{ErrorId, Failure};
 use relaybus::store::{Completed, Settled, Settlement, Verdict};
 use relaybus::{Error, Result, clock::Timestamp, observe::ErrorInfo, registry::HandlerId};
 
+use self::join::Joining;
 use super::claim::statement::bind_completions;
 use super::connection::call::Call;
 use super::connection::transaction::SqliteTransaction;
@@ -62,6 +64,7 @@ impl Inner {
             return Ok(Vec::new());
         }
         self.add_rate_limits(settlements, now).await?;
+        self.join_earlier(session.id, settlements).await?;
         let position = |index| CallPosition::of(index, settlements.len());
         let calls = settlements.iter().enumerate();
         let calls = calls
@@ -77,12 +80,15 @@ impl Inner {
             let outcome = results
                 .get(index)
                 .and_then(|outcomes| outcomes.get(usize::from(position(index).begins())));
-            settled.push(if outcome.is_some_and(|outcome| outcome.changes > 0) {
-                Settled::Applied
-            } else {
-                session.had_unmatched_write = true;
-                self.gone_or_lost(&settlement.lease).await?
-            });
+            let is_join = matches!(settlement.verdict, Verdict::Join { .. });
+            settled.push(
+                if is_join || outcome.is_some_and(|outcome| outcome.changes > 0) {
+                    Settled::Applied
+                } else {
+                    session.had_unmatched_write = true;
+                    self.gone_or_lost(&settlement.lease).await?
+                },
+            );
             self.untrack(settlement.rest.iter().chain([&settlement.lease]));
         }
         // Only a release needs a wake-up. A retry is due later, and after a dead letter the same dispatcher claims the
@@ -121,6 +127,9 @@ impl Inner {
                 self.reschedule(&row, Some(*due_at), 0, Some(error), now, position)
             }
             Verdict::Release => self.reschedule(&row, None, 0, None, now, position),
+            Verdict::Join { key } => {
+                self.join_call(row.handler, Joining::of(lease, key.as_str()), position)
+            }
             Verdict::Bury { error, charge } => {
                 self.dead_letter_call(&row, i64::from(*charge), error, now, position)
             }

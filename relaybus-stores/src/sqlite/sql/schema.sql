@@ -6,8 +6,8 @@
 -- name: schema
 
 -- One row per event. `seq` follows commit order, because SQLite assigns the highest `seq` plus one under the write
--- lock. A purge never deletes the row with the highest `seq`, so no number is reused. `unordered` is 1 if the event is
--- exempt from per-key ordering, and its deliveries then have no key. `due_at` is set only for a delayed event.
+-- lock. A purge never deletes the row with the highest `seq`, so no number is reused. `unordered` is set if the event's
+-- deliveries have no key until they join it (see `join_key`). `due_at` is set only for a delayed event.
 CREATE TABLE IF NOT EXISTS {events} (
   seq INTEGER PRIMARY KEY, id BLOB NOT NULL UNIQUE, created_at INTEGER NOT NULL, occurred_at INTEGER, type TEXT NOT NULL,
   source TEXT, key TEXT, correlation BLOB, causation BLOB, payload TEXT NOT NULL, headers TEXT NOT NULL,

@@ -49,6 +49,48 @@ WHERE handler = :handler AND due_at = :due_at AND seq = :seq AND session IS :ses
 {#keys}{>promote_head}
 {/keys}{#commit}COMMIT;{/commit}
 
+-- name: join_key
+-- Moves a delivery of an unordered event to the end of its key. A delivery's place is its event's `seq`, so the
+-- first join gives the event the next `seq`, and sets `unordered` to 2. The event's other deliveries move with it,
+-- unclaimed and still without a key. They become due a microsecond earlier, to stay ahead of those that have not moved.
+-- They are inserted and deleted, because no trigger follows an update of `seq`.
+-- binds: id due_at keys
+{#begin}BEGIN IMMEDIATE;
+{/begin}INSERT INTO {ready} (handler, due_at, seq, claims, attempts, last_error, failures, moved)
+SELECT handler, due_at - 1, {>next_seq}, claims, attempts, last_error, failures, 1 FROM {ready} WHERE {>is_unjoined};
+DELETE FROM {ready} WHERE {>is_unjoined};
+UPDATE {dead} SET seq = {>next_seq} WHERE seq = {>unjoined_seq};
+UPDATE {completed_deliveries} SET seq = {>next_seq} WHERE seq = {>unjoined_seq};
+UPDATE {event_completions} SET seq = {>next_seq} WHERE seq = {>unjoined_seq};
+UPDATE {events} SET seq = {>next_seq}, unordered = 2 WHERE id = :id AND unordered = 1;
+{#keys}INSERT INTO {waiting} (handler, key, seq, due_at, claims, attempts, last_error, failures)
+SELECT :keys.handler, :keys.key, seq, due_at, claims, attempts, last_error, failures FROM {ready} WHERE {>is_joining};
+DELETE FROM {ready} WHERE {>is_joining};
+{>promote_head}
+{/keys}{#commit}COMMIT;{/commit}
+
+-- name: next_seq
+(SELECT max(seq) + 1 FROM {events})
+
+-- name: unjoined_seq
+(SELECT seq FROM {events} WHERE id = :id AND unordered = 1)
+
+-- name: is_unjoined
+(handler, due_at, seq) IN (SELECT * FROM (
+  SELECT h.value, coalesce(e.due_at, e.created_at), e.seq FROM {events} e, json_each(e.handlers) h WHERE e.id = :id AND e.unordered = 1
+  UNION SELECT handler, due_at, seq FROM {ready} INDEXED BY {ready_moved}
+    WHERE seq = {>unjoined_seq} AND (claims > 0 OR moved = 1) AND key IS NULL))
+
+-- name: is_joining
+handler = :keys.handler AND due_at IN (:due_at, :due_at - 1) AND seq = (SELECT seq FROM {events} WHERE id = :id) AND key IS NULL
+
+-- name: unjoined
+-- Returns a handler's deliveries that have yet to join their keys, up to the given one. Claims take the front of the
+-- queue, so only that part is read.
+SELECT e.id, e.key, front.due_at, front.session FROM (SELECT due_at, seq, session, key FROM {ready}
+  WHERE handler = :handler AND (due_at, seq) <= (:due_at, :seq) ORDER BY due_at, seq LIMIT 10000) front
+CROSS JOIN {events} e ON e.seq = front.seq WHERE front.key IS NULL AND e.key IS NOT NULL ORDER BY front.due_at, front.seq
+
 -- name: append_failure
 -- Appends `failure` to the failure history, which keeps the first failure and the latest nine.
 json_insert(CASE WHEN json_array_length(failures) >= 10 THEN json_remove(failures, '$[1]') ELSE coalesce(failures, '[]') END,

@@ -31,7 +31,7 @@ DELETE FROM {meta} WHERE name IN (SELECT j.value ->> 0 FROM json_each(:rows) j);
 COMMIT;
 
 -- name: event_summary
-SELECT e.seq, e.id, e.type, e.created_at, e.headers,
+SELECT e.seq, e.id, e.type, e.created_at, e.headers, e.unordered IS 2 AS has_joined,
   (SELECT group_concat(value, char(10)) FROM json_each(e.handlers)) AS handlers FROM {events} e
 
 -- name: scan_events
