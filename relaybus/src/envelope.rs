@@ -80,7 +80,8 @@ pub struct Envelope<P = RawPayload> {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Identity {
     SourceAndId,
-    /// The message states no source. The fallback, its topic or routing key, changes when it is mirrored or replayed.
+    /// The message states no source. The fallback, its topic or routing key, changes when it is mirrored or replayed,
+    /// so another event must also have another payload.
     Id,
     /// The id is a record's position, which other clusters and recreated topics or streams use for other records.
     Position,

@@ -9,8 +9,7 @@
 //! let kafka = KafkaTransport::builder("localhost:9092").group("billing").build()?;
 //! let bus = RelayBus::builder(MemoryStore::new())
 //!     .transport(Arc::new(kafka))
-//!     .receive_from("kafka", ["orders"])
-//!     .keys_from_payloads(true);
+//!     .receive_from("kafka", ["orders"]);
 //! # Ok::<(), relaybus::Error>(())
 //! ```
 //!

@@ -77,7 +77,6 @@ fn billing<S: EventStore>(store: S, rabbit: RabbitMqTransport) -> RelayBusBuilde
         .source("shop")
         .route(Route::to("rabbitmq", OrderPaid::TYPE).event::<OrderPaid>())
         .receive_from("rabbitmq", [PriceChanged::TYPE])
-        .keys_from_payloads(true) // Sets the key, which these messages do not carry.
 }
 
 mod tests {

@@ -75,7 +75,7 @@ impl<S: EventStore> RelayBusBuilder<S> {
                 version: None,
                 reports: true,
                 durable_subscriptions: None,
-                keys_from_payloads: None,
+                keys_from_payloads: true,
                 backlog_interval: None,
                 subscriptions: Vec::new(),
                 left_out: Vec::new(),
@@ -438,13 +438,10 @@ impl<S: EventStore> RelayBusBuilder<S> {
     }
 
     /// Sets whether a received event takes the ordering key, the priority and the tenant that its type declares from
-    /// its payload, if the message does not carry them. A value in the message wins. Enable this in every process that
-    /// receives events. See [Ordering](crate::docs::brokers#ordering).
-    ///
-    /// By default, a message without a key is handled in any order, and the bus logs one warning for each event type
-    /// that declares a key. `false` disables that warning.
+    /// its payload, if the message does not carry them. A value in the message wins. Defaults to `true`.
+    /// Pass `false` if the senders omit keys on purpose. See [Ordering](crate::docs::brokers#ordering).
     pub fn keys_from_payloads(mut self, enabled: bool) -> Self {
-        self.options.keys_from_payloads = Some(enabled);
+        self.options.keys_from_payloads = enabled;
         self
     }
 }

@@ -21,7 +21,7 @@ use crate::transport::{Receive, ReceiveOutcome, Received};
 /// An answer for each event of a batch.
 type Answers = Vec<Result<ReceiveOutcome>>;
 /// The event types that have neither a handler here nor a subscription, each with the handlers that other running
-/// workers of this service have for it. A type without any is ignored, unless another version of it is handled.
+/// workers of this service have for it. A type without any is ignored, unless a handler is expected.
 type Elsewhere = HashMap<EventType, Arc<[HandlerId]>>;
 
 impl Receive for Engine {
@@ -79,7 +79,7 @@ impl Receive for Engine {
         Box::pin(async move {
             let elsewhere: Elsewhere = self.unhandled_types(&[event_type]).await?;
             let is_ignored =
-                is_unhandled(event_type, &elsewhere) && !self.handles_a_version_of(event_type);
+                is_unhandled(event_type, &elsewhere) && !self.expects_a_handler_for(event_type);
             if is_ignored {
                 self.warn_unhandled(event_type, false);
             }
@@ -167,7 +167,7 @@ impl Engine {
         Ok(types.into_iter().map(takers).collect())
     }
 
-    /// The event to store, or `None` if no version of its type has a handler.
+    /// The event to store, or `None` if the service has no use for its type.
     fn accept(
         &self,
         mut event: Envelope,
@@ -176,20 +176,15 @@ impl Engine {
     ) -> Result<Option<NewEvent>> {
         check(&event)?;
         if is_unhandled(&event.event_type, elsewhere) {
-            let is_kept = self.handles_a_version_of(&event.event_type);
+            let is_kept = self.expects_a_handler_for(&event.event_type);
             self.warn_unhandled(&event.event_type, is_kept);
             if !is_kept {
                 return Ok(None);
             }
         }
-        let keys = &self.handlers.payload_keys;
-        match self.options.keys_from_payloads {
-            Some(true) => {
-                let is_handled_here = !self.handlers.local_of(&event.event_type).is_empty();
-                keys.fill(&mut event, is_handled_here);
-            }
-            Some(false) => {}
-            None => keys.warn_if_missing(&event),
+        if self.options.keys_from_payloads {
+            let is_handled_here = !self.handlers.local_of(&event.event_type).is_empty();
+            self.handlers.payload_keys.fill(&mut event, is_handled_here);
         }
         let formerly = self.handlers.former_names(&event.event_type);
         let other_names = self.handlers.other_names(&event.event_type).to_vec();
@@ -199,6 +194,14 @@ impl Engine {
         event.formerly = formerly;
         event.allow_alias();
         Ok(Some(event))
+    }
+
+    /// A service that receives without any handler is waiting for its first worker, which adopts the stored events.
+    fn expects_a_handler_for(&self, event_type: &EventType) -> bool {
+        let known = self.subscribers.known();
+        let has_no_handler = self.handlers.local_types().next().is_none()
+            && known.subscriptions.iter().all(|one| one.handler.is_route());
+        has_no_handler || self.handles_a_version_of(event_type)
     }
 
     /// Whether the service handles another version of the type, so that it probably needs this one after an upgrade.
@@ -221,7 +224,9 @@ impl Engine {
         if warned.len() >= MAX_WARNED_TYPES || !warned.insert(event_type.clone()) {
             return;
         }
-        if is_kept {
+        if is_kept && !self.handles_a_version_of(event_type) {
+            self.warn_unrouted(event_type);
+        } else if is_kept {
             tracing::warn!(event_type = %Escaped(&event_type), "a received event type has no handler, but another version of it has, so its events are stored without a delivery: deploy a handler for it, then run `relaybus backfill` for that handler, unless the sender publishes each event in both versions");
         } else {
             tracing::warn!(event_type = %Escaped(&event_type), "a received event type has no handler: events of this type are acknowledged and not stored");

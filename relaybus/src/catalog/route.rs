@@ -77,7 +77,7 @@ impl Route {
 
 impl<C: Catalog> CatalogRoute<C> {
     /// Sends all of the route's events to `destination`. By default, each event goes to a destination named after its
-    /// event type.
+    /// event type. Destinations share no order, so `build` requires one if several of the route's types declare a key.
     pub fn destination(mut self, destination: impl Into<String>) -> Self {
         self.destination = Some(destination.into());
         self
@@ -152,7 +152,10 @@ impl From<Route> for Routes {
 impl<C: Catalog> From<CatalogRoute<C>> for Routes {
     fn from(route: CatalogRoute<C>) -> Self {
         let role = CatalogRole::from(route.role);
-        let fault = fault_of(&role, &route.wire);
+        let mut fault = fault_of(&role, &route.wire);
+        if route.destination.is_none() {
+            fault = fault.or_else(|| split_keys(&role));
+        }
         let mut routes: Vec<Route> = Vec::new();
         for event in role.events() {
             let destination = route.destination.as_deref().unwrap_or(event.event_type);
@@ -203,6 +206,18 @@ fn fault_of(role: &CatalogRole, wire: &[(HashedType, String)]) -> Option<Error> 
             unknown.join("\n")
         ),
     })
+}
+
+/// The error of a route that would send one key's events to several destinations.
+fn split_keys(role: &CatalogRole) -> Option<Error> {
+    let has_key = |event: &&EventMeta| event.hashed().reader.is_some_and(|reader| reader.has_key);
+    let mut keyed = role.events().filter(has_key);
+    let (one, other) = (keyed.next()?.event_type, keyed.next()?.event_type);
+    Some(Error::configuration(format!(
+        "a route of the catalog `{}` sends `{one}` and `{other}` to separate destinations, so the events of one key can swap: \
+         call `.destination(..)`, or give each type its own route if they need no common order",
+        role.catalog
+    )))
 }
 
 /// Refuses an event that goes to one destination twice, where a catalog's route is one of the two.

@@ -67,20 +67,6 @@ impl PayloadKeys {
         }
     }
 
-    /// Warns if the event lacks what its type declares. This runs none of the application's code.
-    pub(crate) fn warn_if_missing(&self, event: &Envelope) {
-        let mut readers = self.readers.get(&event.event_type).into_iter().flatten();
-        let is_missing = readers.any(|reader| {
-            (reader.has_key && event.key.is_none())
-                || (reader.is_scheduled
-                    && lacks(event, PRIORITY_HEADER)
-                    && lacks(event, TENANT_HEADER))
-        });
-        if is_missing && self.is_first_warning(event) {
-            tracing::warn!(event_type = %Escaped(&event.event_type), "a received message lacks the key, priority or tenant that its event type declares, so such events can be handled out of order: call `.keys_from_payloads(true)` on the bus's builder, or pass `false` if the sender omits them on purpose, as with an optional key");
-        }
-    }
-
     fn is_first_warning(&self, event: &Envelope) -> bool {
         let mut warned = lock(&self.warned);
         warned.len() < MAX_WARNED_TYPES && warned.insert(event.event_type.clone())

@@ -113,13 +113,13 @@ impl NewEvent {
         {
             return Err(conflict);
         }
-        if self.is_received && payloads_differ(event, stored) {
+        if payloads_differ(event, stored) {
             tracing::warn!(
                 event_id = ?event.id.as_str(),
                 source = ?event.source,
                 event_type = %Escaped(&event.event_type),
                 trace_id = crate::trace::logged_id(event),
-                "a received event was dropped as a duplicate although its payload differs from the stored one: the sender must give each event its own id"
+                "an event was dropped as a duplicate although its payload differs from the stored one: its publisher must give each event its own id"
             );
         }
         Ok(false)
@@ -135,11 +135,11 @@ impl NewEvent {
             && (stored.source == DEFAULT_SOURCE || &*event.source == DEFAULT_SOURCE && is_copy())
     }
 
-    /// Gives the event an alias, unless its id alone identifies it.
+    /// Gives the event an alias, from what tells it apart from other events with its id.
     pub(crate) fn allow_alias(&mut self) {
         let event = &self.envelope;
         self.alias = match event.identity.0 {
-            Identity::Id => None,
+            Identity::Id => Some(alias_of(event.id.as_str(), event.payload.as_str())),
             Identity::SourceAndId => Some(alias_of(event.id.as_str(), &event.source)),
             Identity::Position => {
                 let time = record_time(event.occurred_at).unwrap_or_default();
@@ -179,7 +179,7 @@ fn alias_of(id: &str, distinction: &str) -> EventId {
 
 fn is_another(event: &Envelope, stored: &StoredCopy<'_>) -> bool {
     match event.identity.0 {
-        Identity::Id => false,
+        Identity::Id => *event.source != *stored.source && payloads_differ(event, stored),
         Identity::SourceAndId => *event.source != *stored.source,
         Identity::Position => {
             let times = record_time(event.occurred_at).zip(record_time(stored.occurred_at));

@@ -67,6 +67,25 @@ async fn events_with_the_same_id_are_duplicates_unless_they_name_different_sourc
 }
 
 #[tokio::test(start_paused = true)]
+async fn without_a_source_another_destination_and_another_payload_make_another_event() {
+    let at = |topic: &str, body: &str| record(topic, &[("id", "1")], body, 0);
+    let events = [
+        at("a", "1"),
+        at("b", "2"),
+        at("b", "2"),
+        at("mirror.a", "1"),
+        at("mirror.b", "2"),
+        at("a", "3"),
+    ];
+    assert_eq!(
+        outcomes(events).await,
+        [
+            Accepted, Accepted, Duplicate, Duplicate, Duplicate, Duplicate
+        ]
+    );
+}
+
+#[tokio::test(start_paused = true)]
 async fn different_records_at_the_same_broker_offset_are_not_deduplicated() {
     let at = |body: &str, micros: i64| record("a", &[], body, micros);
     let events = [
@@ -99,6 +118,15 @@ async fn a_duplicate_with_another_payload_is_logged() {
         matches!(&lines[..], [line] if line.contains("e-7")),
         "{lines:?}"
     );
+}
+
+#[tokio::test(start_paused = true)]
+async fn publishing_a_known_id_with_another_payload_is_logged() {
+    let (bus, log) = (memory().build().unwrap(), Logged::capture());
+    for text in ["a", "a", "b"] {
+        bus.publish_detached(note(text)).id("e-7").await.unwrap();
+    }
+    assert_eq!(log.with("payload differs").len(), 1);
 }
 
 #[tokio::test(start_paused = true)]

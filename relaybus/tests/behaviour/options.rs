@@ -368,6 +368,23 @@ async fn an_idle_bus_polls_once_per_poll_interval() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn an_idle_poll_makes_no_call_beside_its_claim() {
+    let mut counts: Vec<[usize; 3]> = Vec::new();
+    for interval in ["1s", "50ms"] {
+        let store = Probe::new(MemoryStore::new());
+        let options = DispatcherOptions::default().poll_interval(interval);
+        let bus = builder(store.clone()).handler(ignore()).dispatcher(options);
+        let bus = bus.build().unwrap();
+        bus.start().await.unwrap();
+        pass(ms(60_500)).await;
+        let calls = store.calls().count();
+        counts.push([calls, store.admin_uses(), store.subscription_uses()]);
+        bus.stop().await.unwrap();
+    }
+    assert_eq!(counts[0], counts[1]);
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_bus_without_a_dispatcher_claims_nothing() {
     let store = Probe::new(MemoryStore::new());
     let options = DispatcherOptions::default().enabled(false);

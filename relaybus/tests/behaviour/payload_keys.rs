@@ -1,4 +1,4 @@
-//! The `keys_from_payloads` option, which reads a received event's key, priority and tenant from its payload.
+//! A received event takes a missing key, priority or tenant from its payload.
 
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
@@ -13,9 +13,7 @@ use relaybus::{BoxError, Envelope, Event, Handler, MemoryStore, RelayBus, Route,
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
-use crate::kit::{
-    Broker, Logged, Note, Placed, Seen, builder, deliveries, memory, soon, start_time,
-};
+use crate::kit::{Broker, Logged, Placed, Seen, builder, deliveries, memory, soon, start_time};
 
 #[derive(Event, Serialize, Deserialize)]
 #[event("tagged.v2", formerly = "tagged.v1", key = |event| event.tags[0].clone())]
@@ -65,11 +63,7 @@ fn takes<E: Event>() -> Handler {
 }
 
 fn reading<E: Event>() -> RelayBus<MemoryStore> {
-    memory()
-        .keys_from_payloads(true)
-        .handler(takes::<E>())
-        .build()
-        .unwrap()
+    memory().handler(takes::<E>()).build().unwrap()
 }
 
 /// Passes the event to the inbox, and returns the stored copy.
@@ -82,7 +76,8 @@ async fn stored(bus: &RelayBus<MemoryStore>, event: Envelope) -> Envelope {
 
 #[tokio::test(start_paused = true)]
 async fn reading_keys_from_payloads_keeps_received_events_in_order_during_a_retry() {
-    for (enabled, order) in [(true, [1, 2, 3]), (false, [1, 3, 2])] {
+    let without = memory().keys_from_payloads(false);
+    for (bus, order) in [(memory(), [1, 2, 3]), (without, [1, 3, 2])] {
         let (seen, has_failed) = (Seen::<u32>::default(), AtomicBool::new(false));
         let keep = seen.clone();
         let handler = Handler::new("orders", move |event: Envelope<Placed>, _| {
@@ -92,8 +87,7 @@ async fn reading_keys_from_payloads_keeps_received_events_in_order_during_a_retr
             keep.push(event.payload.number);
             std::future::ready(Ok(()))
         });
-        let bus = memory().keys_from_payloads(enabled).retry(soon(2));
-        let bus = bus.handler(handler).build().unwrap();
+        let bus = bus.retry(soon(2)).handler(handler).build().unwrap();
         for number in [1, 2, 1, 3] {
             let payload = json!({ "order_id": "o", "number": number });
             let event = message(&number.to_string(), "order.placed.v1", &payload);
@@ -159,30 +153,6 @@ async fn a_missing_priority_or_tenant_comes_from_the_payload() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_bus_warns_once_per_event_type_if_the_keys_from_payloads_option_is_unset() {
-    for (bus, warnings) in [(memory(), 2), (memory().keys_from_payloads(false), 0)] {
-        let bus = bus.handler(takes::<Tagged>()).handler(takes::<Export>());
-        let (bus, log) = (
-            bus.handler(takes::<Note>()).build().unwrap(),
-            Logged::capture(),
-        );
-        let mut keyed = tagged("1", &json!(["a"]));
-        keyed.key = OrderingKey::new("a").ok();
-        stored(&bus, keyed).await;
-        stored(&bus, message("2", "note.v1", &json!({ "text": "" }))).await;
-        assert_eq!(log.with("keys_from_payloads"), [""; 0]);
-        for event in [
-            tagged("3", &json!(["a"])),
-            tagged("4", &json!(["a"])),
-            export("5"),
-        ] {
-            assert_eq!(stored(&bus, event.clone()).await, event);
-        }
-        assert_eq!(log.with("keys_from_payloads").len(), warnings);
-    }
-}
-
-#[tokio::test(start_paused = true)]
 async fn reading_a_key_from_a_payload_needs_the_rust_type_but_no_local_handler() {
     let store = MemoryStore::new();
     let all = Handler::raw(
@@ -190,12 +160,10 @@ async fn reading_a_key_from_a_payload_needs_the_rust_type_but_no_local_handler()
         ["tagged.v2", "shelf.counted.v1", "unknown.v1"],
         |_, _| async {},
     );
-    let worker = builder(store.clone()).durable_subscriptions(true);
-    let worker = worker.handler(all).build().unwrap();
+    let worker = builder(store.clone()).handler(all).build().unwrap();
     worker.start().await.unwrap();
     worker.stop().await.unwrap();
     let bus = builder(store)
-        .keys_from_payloads(true)
         .transport(Broker::new("kafka").shared())
         .route(Route::to("kafka", "tags").event::<Tagged>());
     let (bus, log) = (bus.build().unwrap(), Logged::capture());
@@ -221,7 +189,7 @@ async fn the_key_is_read_before_the_payload_is_encrypted() {
             Err("never opened".into())
         }
     }
-    let bus = memory().sealer(Opaque).keys_from_payloads(true);
+    let bus = memory().sealer(Opaque);
     let bus = bus.handler(takes::<Tagged>()).build().unwrap();
     let event = stored(&bus, tagged("1", &json!(["a"]))).await;
     assert_eq!(event.payload.as_str(), r#""sealed""#);

@@ -74,10 +74,20 @@ async fn a_produced_catalog_has_one_route_handler_per_destination() {
 }
 
 #[tokio::test]
+async fn a_route_with_several_keyed_types_needs_a_destination() {
+    let bus = builder().transport(Arc::new(Wire::mapping_names()));
+    let (_, message) = refusal(bus.route(Route::catalog(produce::<OrderEvents>(), "wire")));
+    assert!(message.contains("`.destination(..)`"), "{message}");
+}
+
+#[tokio::test]
 async fn the_default_destination_of_an_event_is_its_event_type() {
+    let all = produce::<OrderEvents>;
     let bus = builder()
         .transport(Arc::new(Wire::mapping_names()))
-        .route(Route::catalog(produce::<OrderEvents>(), "wire"))
+        .route(Route::catalog(all().only::<(OrderPlaced,)>(), "wire"))
+        .route(Route::catalog(all().only::<(OrderCancelled,)>(), "wire"))
+        .route(Route::catalog(all().only::<(OrderShipped,)>(), "wire"))
         .catalog(produce::<OrderEvents>())
         .build()
         .unwrap();

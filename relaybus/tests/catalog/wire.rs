@@ -180,7 +180,7 @@ fn a_receiving_transport_gets_wire_names_unless_they_would_rename_outgoing_event
 #[test]
 fn routing_a_catalog_subset_warns_that_the_parent_catalogs_wire_name_is_unused() {
     let (wire, log) = (Arc::new(Wire::mapping_names()), log::Logged::capture());
-    let subset = Route::catalog(produce::<Fulfilment>(), "wire");
+    let subset = Route::catalog(produce::<Fulfilment>(), "wire").destination("orders");
     builder()
         .transport(wire.clone())
         .route(subset)

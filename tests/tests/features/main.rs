@@ -89,6 +89,7 @@ macro_rules! on {
             retention::a_brief_process_purges_when_a_purge_is_overdue
             sources::a_route_sends_unnamed_events_under_its_own_source
             sources::naming_a_source_makes_no_old_id_new
+            sources::messages_of_two_destinations_may_share_their_ids
             stopped_bus::a_stopped_bus_drops_its_state
             timers::a_timer_is_never_both_cancelled_and_fired
             simulated::the_simulation_reports_each_buggy_handler_and_accepts_its_fixed_version

@@ -1,9 +1,11 @@
-//! Services and processes that have not named their source.
+//! Services and processes that have not named their source, and messages that state none.
 
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 
+use relaybus::clock::Timestamp;
+use relaybus::codec::{Codec, Message, PlainJson, fixed, from_header};
 use relaybus::store::EventStore;
-use relaybus::{RelayBus, Route};
+use relaybus::{Envelope, Event, Handler, RelayBus, Route};
 use relaybus_testing::InMemoryTransport;
 use relaybus_tests::database::TestDatabase;
 use relaybus_tests::deployment::{Opened, closed, opened};
@@ -61,4 +63,34 @@ pub(crate) async fn naming_a_source_makes_no_old_id_new(database: &TestDatabase)
         !is_known(&unnamed, "new", 2).await,
         "it may be another service's"
     );
+}
+
+/// The receiver has no handlers, and runs before the service's first worker.
+pub(crate) async fn messages_of_two_destinations_may_share_their_ids(database: &TestDatabase) {
+    database.open().await.setup().await.unwrap();
+    let receiver = RelayBus::builder(database.open().await).build().unwrap();
+    let codec = PlainJson::typed_by(fixed(Opened::TYPE.as_str())).id(from_header("id"));
+    let bodies = [0, 1].map(|number| serde_json::to_string(&opened(number)).unwrap());
+    for (topic, body) in ["a", "b", "mirror.a", "mirror.b"]
+        .into_iter()
+        .zip(bodies.iter().cycle())
+    {
+        let message = Message::kafka(topic)
+            .with_body(body.as_str())
+            .with_header("id", "1")
+            .with_timestamp(Timestamp::from_micros(0));
+        let event = codec.decode(&message).unwrap();
+        receiver.receive(event).await.unwrap();
+    }
+
+    let handled: Arc<Mutex<Vec<String>>> = Arc::default();
+    let sources = Arc::clone(&handled);
+    let handler = Handler::new("h", move |event: Envelope<Opened>, _| {
+        sources.lock().unwrap().push(event.source.to_string());
+        async {}
+    });
+    let worker = RelayBus::builder(database.open().await).handler(handler);
+    worker.build().unwrap().drain().await.unwrap();
+    handled.lock().unwrap().sort();
+    assert_eq!(*handled.lock().unwrap(), ["a", "b"]);
 }

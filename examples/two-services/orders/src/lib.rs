@@ -48,7 +48,6 @@ pub fn builder(store: SqliteStore, transport: Arc<dyn Transport>) -> RelayBusBui
         .module::<orders>()
         .transport(transport)
         .receive_from("wire", ["two-services.shipments"])
-        .keys_from_payloads(true)
         .dispatcher(DispatcherOptions::default().poll_interval("100ms"))
 }
 

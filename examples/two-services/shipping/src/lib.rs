@@ -70,7 +70,6 @@ pub fn builder(store: SqliteStore, transport: Arc<dyn Transport>) -> RelayBusBui
         .module::<shipping>()
         .transport(transport)
         .receive_from("wire", ["two-services.orders"])
-        .keys_from_payloads(true)
         .route(
             Route::catalog(produce::<OrderEvents>().only::<(OrderShipped,)>(), "wire")
                 .destination("two-services.shipments"),

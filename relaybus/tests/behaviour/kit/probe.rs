@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use relaybus::memory::{Memory, MemorySession, MemoryTransaction};
 use relaybus::store::operate::AdminStore;
+use relaybus::store::subscriptions::SubscriptionStore;
 use relaybus::store::{
     Capabilities, LeaseAlarm, PurgeRequest, Purged, SessionRequest, TransactionOptions, Turn,
     TurnRequest, WakeUp, WatchGuard, forward_store,
@@ -64,6 +65,7 @@ struct Shared {
     begun: Seen<TransactionOptions>,
     alarms: Seen<LeaseAlarm>,
     admin_uses: Seen<()>,
+    subscription_uses: Seen<()>,
     settlements: Seen<()>,
     full_handlers: Mutex<Vec<String>>,
     once: Mutex<HashMap<&'static str, VecDeque<Fault>>>,
@@ -82,6 +84,7 @@ impl Probe {
             begun: Seen::default(),
             alarms: Seen::default(),
             admin_uses: Seen::default(),
+            subscription_uses: Seen::default(),
             settlements: Seen::default(),
             full_handlers: Mutex::default(),
             once: Mutex::default(),
@@ -119,6 +122,11 @@ impl Probe {
     /// How often the bus has asked for the admin operations.
     pub(crate) fn admin_uses(&self) -> usize {
         self.shared.admin_uses.count()
+    }
+
+    /// How often the bus has asked for the operations on subscriptions.
+    pub(crate) fn subscription_uses(&self) -> usize {
+        self.shared.subscription_uses.count()
     }
 
     /// The lease alarm of each session, in the order in which the sessions were opened.
@@ -316,6 +324,11 @@ impl EventStore for Probe {
             .filter(|_| self.fault("operate").is_none())
     }
 
+    fn subscription_store(&self) -> Option<&dyn SubscriptionStore> {
+        self.shared.subscription_uses.push(());
+        self.inner.subscription_store()
+    }
+
     fn force_close(&self) {
         self.shared.calls.push("force_close");
     }
@@ -323,7 +336,7 @@ impl EventStore for Probe {
     forward_store!(
         inner,
         through call,
-        except name, capabilities, begin, open_session, turn, server_time, purge, watch, operate, force_close
+        except name, capabilities, begin, open_session, turn, server_time, purge, watch, operate, subscription_store, force_close
     );
 }
 
