@@ -50,6 +50,8 @@ fn allocations_of(deliveries: usize) -> usize {
             .dispatcher(DispatcherOptions::default().concurrency(200))
             .build()
             .unwrap();
+        // The first `drain` subscribes the handler, and reads the last hour's events once.
+        bus.drain().await.unwrap();
         let batch: EventBatch = (0..deliveries).map(|_| Noop { number: 1 }).collect();
         bus.publish_all_detached(batch).await.unwrap();
         let region = Region::new(ALLOCATOR);

@@ -14,9 +14,6 @@ mod crash;
 mod guest;
 mod handlers;
 mod lab;
-#[allow(unreachable_pub, reason = "shared with the store's tests")]
-#[path = "../../../../relaybus-stores/tests/postgres/log.rs"]
-mod log;
 mod login;
 mod migrations;
 mod misuse;
