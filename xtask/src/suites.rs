@@ -11,7 +11,7 @@ use std::process::Command;
 use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
-use relaybus_servers::{Running, SERVICES, Service, postgres, variable};
+use relaybus_servers::{Running, SERVICES, Service, mongodb, postgres, variable};
 use serde_json::Value;
 
 use crate::steps::seconds;
@@ -217,7 +217,8 @@ pub(crate) fn remaining() -> Result<Vec<Suite>, Box<dyn Error>> {
 /// The servers that the environment names, or else new ones. Tests that inject faults into a server start their own.
 pub(crate) struct Servers {
     shared: Running,
-    /// One PostgreSQL server for each concurrently running suite, because tests read server-wide counters.
+    /// The databases of each concurrently running suite. Tests read PostgreSQL's server-wide counters, and on MongoDB
+    /// a new subscription waits for the transactions of the whole server.
     databases: Vec<Running>,
 }
 
@@ -226,10 +227,14 @@ impl Servers {
     pub(crate) fn start(names: &[&str]) -> Result<Self, Box<dyn Error>> {
         postgres::install()?;
         postgres::install_pooler()?;
-        let mut shared: Vec<Service> = SERVICES.to_vec();
-        shared.retain(|service| names.contains(&service.name));
+        let (mut own, shared): (Vec<Service>, Vec<Service>) = SERVICES
+            .iter()
+            .copied()
+            .filter(|service| names.contains(&service.name))
+            .partition(|service| service.name == mongodb::SERVICE.name);
+        own.push(postgres::SERVICE);
         let workers: usize = variable(postgres::SERVICE.variable).map_or(WORKERS, |_| 1);
-        let databases = (0..workers).map(|_| Running::start(&[postgres::SERVICE]));
+        let databases = (0..workers).map(|_| Running::start(&own));
         Ok(Self {
             shared: Running::start(&shared)?,
             databases: databases.collect::<Result<_, _>>()?,
@@ -292,7 +297,7 @@ struct Ended {
     name: String,
     tally: Tally,
     took: Duration,
-    /// The suite's CPU time, including its PostgreSQL server and any non-daemon servers that its tests started.
+    /// The suite's CPU time, including its database servers and any non-daemon servers that its tests started.
     cpu: Duration,
     failure: Option<String>,
 }

@@ -7,9 +7,10 @@ use futures_util::TryStreamExt;
 use mongodb::bson::{Document, doc};
 use mongodb::options::{ClientOptions, ServerAddress};
 use mongodb::{Client, Collection, Database};
+use relaybus::bus::RelayBusBuilder;
 use relaybus::store::operate::{Change, Step};
 use relaybus::store::{Completed, EventStore, RunPart, Turn};
-use relaybus::{Error, Result};
+use relaybus::{Error, RelayBus, Result};
 use relaybus_servers::mongodb::SERVICE;
 use relaybus_servers::wait::Wait;
 use relaybus_stores::mongodb::{MongoOptions, MongoStore};
@@ -31,6 +32,11 @@ pub fn url() -> &'static str {
         SERVICE.shared().unwrap().leak()
     });
     &URL
+}
+
+/// A bus that subscribes nothing, because a subscription would wait for the open transactions of other tests.
+pub fn unsubscribed<S: EventStore>(store: S) -> RelayBusBuilder<S> {
+    RelayBus::builder(store).durable_subscriptions(false)
 }
 
 /// A temporary database, which is deleted when this value is dropped.

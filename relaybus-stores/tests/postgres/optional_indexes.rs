@@ -114,6 +114,10 @@ async fn rows_read(desk: &Desk) -> usize {
 async fn a_worker_does_not_scan_the_backlog_when_an_optional_index_is_missing() {
     let desk = Desk::new().await;
     create_missing_objects(&desk).await;
+    // A handler's first subscription reads the last hour's events, so let it happen before there are any.
+    let first = counting_bus(&desk, &Counts::default());
+    first.start().await.unwrap();
+    first.stop().await.unwrap();
     let steps = scheduling(&desk).upgrade_steps().unwrap();
     let indexes = steps.iter().filter_map(|step| {
         let (_, rest) = step

@@ -255,7 +255,7 @@ async fn setting_cancelling_and_idle_polling_of_timers_cost_one_statement_each()
     };
     let with: u64 = idle(bus).await;
 
-    proxy.misspell("relaybus_timers");
+    proxy.misspell("relaybus_timers\"");
     let plain: PostgresStore = builder.clone().build().unwrap();
     plain.complete_setup().await.unwrap();
     plain.verify().await.unwrap();

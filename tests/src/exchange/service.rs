@@ -13,7 +13,9 @@ use relaybus::retry::RetryOverrides;
 use relaybus::store::EventStore;
 use relaybus::trace::{TRACEPARENT, TraceContext, TraceSpan, Tracer, trace_context_of};
 use relaybus::transport::ReceiveOutcome;
-use relaybus::{DispatcherOptions, Envelope, Error, Event, RelayBus, Route, consumer, handlers};
+use relaybus::{
+    DispatcherOptions, Envelope, Error, Event, OnDead, RelayBus, Route, consumer, handlers,
+};
 use relaybus_stores::SqliteStore;
 use relaybus_stores::sqlite::Durability;
 use rustix::process::{Signal, getpid, kill_process};
@@ -113,12 +115,14 @@ impl Site {
             .lease("5s")
             .poll_interval("200ms")
             .shutdown_timeout("3s");
+        // The events that are too large for the broker must not park their keys.
+        let route = Route::to(B::NAME, other).on_dead(OnDead::Release);
         Ok(RelayBus::builder(store)
             .source(service)
             .transaction_timeout("60s")
             .dispatcher(options)
             .transport(B::transport(&self.broker, service)?)
-            .route(Route::to(B::NAME, other).event::<Sent>().retry(retry))
+            .route(route.event::<Sent>().retry(retry))
             .receive_from(B::NAME, [service])
             .observer(Arc::new(Trap(self.trap(service))))
             .tracer(Arc::new(SendSpans)))

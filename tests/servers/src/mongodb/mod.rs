@@ -26,7 +26,9 @@ pub const SERVICE: Service = Service {
     name: "mongodb",
     variable: "RELAYBUS_TEST_MONGODB_URL",
     start: || {
-        Mongodb::replica_set(1).map(|mut server| {
+        // A transaction that one test abandons must end before the first `drain` of another stops waiting for it.
+        let lifetime = "--setParameter=transactionLifetimeLimitSeconds=20";
+        Mongodb::replica_set_with(1, &[lifetime]).map(|mut server| {
             let process: Option<u32> = server.process(0).id();
             Started::new(server.url(), server).in_process(process)
         })
