@@ -22,7 +22,7 @@ fn fits(pattern: &str, line: &str) -> bool {
 
 #[test]
 fn command_output_matches_the_recorded_transcript() {
-    let evening = Evening::on_sqlite();
+    let evening = Evening::without_subscriptions();
     subscribe(
         &evening,
         "legacy.export",

@@ -7,6 +7,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use relaybus::admin::{Action, Actor, DeadLetters, HandlerId, NeedKind};
+use relaybus::bus::RelayBusBuilder;
 use relaybus::retry::{Attempts, RetryOverrides};
 use relaybus::store::EventStore;
 use relaybus::{BoxError, DispatcherOptions, Envelope, Event, EventBatch, Handler, RelayBus};
@@ -63,6 +64,8 @@ impl World {
     }
 }
 
+type Configure<S> = fn(RelayBusBuilder<S>) -> RelayBusBuilder<S>;
+
 pub(crate) struct Evening {
     pub(crate) bus: RelayBus,
     pub(crate) runtime: Runtime,
@@ -73,8 +76,17 @@ pub(crate) struct Evening {
 
 impl Evening {
     pub(crate) fn on_sqlite() -> Self {
+        Self::in_a_file(|builder| builder)
+    }
+
+    /// An evening on SQLite whose handlers have no subscriptions, and can therefore miss events.
+    pub(crate) fn without_subscriptions() -> Self {
+        Self::in_a_file(|builder| builder.durable_subscriptions(false))
+    }
+
+    fn in_a_file(configure: Configure<SqliteStore>) -> Self {
         let variables = vec![("RELAYBUS_STORE", "orders.db".to_owned())];
-        Self::on(variables, async |folder| {
+        Self::configured(variables, configure, async |folder| {
             SqliteStore::builder(folder.join("orders.db"))
                 .durability(Durability::Normal)
                 .build()
@@ -87,6 +99,14 @@ impl Evening {
         variables: Vec<(&'static str, String)>,
         open: impl AsyncFnOnce(&Path) -> S,
     ) -> Self {
+        Self::configured(variables, |builder| builder, open)
+    }
+
+    fn configured<S: EventStore + Clone>(
+        variables: Vec<(&'static str, String)>,
+        configure: Configure<S>,
+        open: impl AsyncFnOnce(&Path) -> S,
+    ) -> Self {
         let (folder, runtime, world) = (
             Folder::new("evening").unwrap(),
             Runtime::new().unwrap(),
@@ -95,13 +115,13 @@ impl Evening {
         let bus = runtime.block_on(async {
             let store = open(folder.path()).await;
             store.setup().await.unwrap();
-            let old = service(store.clone(), &world, "search.reindex");
+            let old = service(RelayBus::builder(store.clone()), &world, "search.reindex");
             // Publish before the service's new version starts, or its renamed handler would be reported as missing
             // these events.
             old.publish_all_detached((0..18).map(|_| Changed {}).collect::<EventBatch>())
                 .await
                 .unwrap();
-            let new = service(store, &world, "search.index");
+            let new = service(configure(RelayBus::builder(store)), &world, "search.index");
             new.start().await.unwrap();
             old.publish_all_detached((0..120).map(|_| placed("")).collect::<EventBatch>())
                 .await
@@ -258,7 +278,11 @@ fn updated(customer: &str, revision: usize) -> Updated {
     }
 }
 
-fn service(store: impl EventStore, world: &Arc<World>, search: &str) -> RelayBus {
+fn service(
+    builder: RelayBusBuilder<impl EventStore>,
+    world: &Arc<World>,
+    search: &str,
+) -> RelayBus {
     let [tax, index, crm] = [(); 3].map(|()| world.clone());
     let invoice = Handler::new("billing.invoice", move |event: Envelope<Placed>, _| {
         let error = match event.payload.note.as_str() {
@@ -280,7 +304,7 @@ fn service(store: impl EventStore, world: &Arc<World>, search: &str) -> RelayBus
     });
     // With jitter, a retry delay is a random fraction of this, and it must outlast the test.
     let long = Some(Duration::from_secs(3_000 * 86_400));
-    let bus = RelayBus::builder(store)
+    let bus = builder
         .source("orders")
         .version("2.14.0")
         .dispatcher(DispatcherOptions::default().poll_interval("200ms"))

@@ -80,7 +80,7 @@ fn store_commands_keep_the_json_fields_of_earlier_releases() {
 
 #[test]
 fn json_output_for_optional_features_keeps_the_fields_of_earlier_releases() {
-    let evening: Evening = Evening::on_sqlite();
+    let evening: Evening = Evening::without_subscriptions();
     let file = evening.folder.path().join("orders.db");
     evening.runtime.block_on(use_features(&file)).unwrap();
     check_on(&evening, "cli-features-json.txt");

@@ -12,10 +12,10 @@ use mongodb::event::command::CommandEvent;
 use mongodb::options::{ClientOptions, ReadConcern, TransactionOptions, WriteConcern};
 use mongodb::{Client, ClientSession, Collection};
 use relaybus::store::EventStore;
-use relaybus::{BoxError, Event, RelayBus, State, consumer, handlers};
+use relaybus::{BoxError, Event, State, consumer, handlers};
 use relaybus_stores::mongodb::{MongoOptions, MongoStore};
 
-use crate::kit::{Place, url};
+use crate::kit::{Place, unsubscribed, url};
 
 /// Names of settings, each with the value that the store gives it.
 type Intended = &'static [(&'static str, &'static str)];
@@ -181,7 +181,7 @@ async fn check_transactions(url: &str, options: MongoOptions, intended: [Intende
 
     let store: MongoStore = options.database(&place.name).with_client(client).unwrap();
     store.complete_setup().await.unwrap();
-    let bus = RelayBus::builder(store)
+    let bus = unsubscribed(store)
         .transaction_timeout("25s")
         .provide_shared(Arc::clone(&monitor))
         .handlers(handlers![limited])

@@ -9,7 +9,7 @@ use relaybus_servers::mongodb::Mongodb;
 use relaybus_stores::MongoStore;
 use serde::{Deserialize, Serialize};
 
-use crate::kit::{Place, until};
+use crate::kit::{Place, unsubscribed, until};
 
 #[derive(Event, Serialize, Deserialize)]
 #[event("counted.v1", key = key)]
@@ -35,7 +35,7 @@ async fn bus(place: &Place, seen: &Seen) -> RelayBus<MongoStore> {
     let options = DispatcherOptions::default()
         .concurrency(50)
         .poll_interval("50ms");
-    RelayBus::builder(MongoStore::clone(&*place.store().await))
+    unsubscribed(MongoStore::clone(&*place.store().await))
         .handler(handler)
         .dispatcher(options)
         .build()

@@ -7,7 +7,7 @@ use std::time::Duration;
 use mongodb::bson::{Document, doc};
 use mongodb::{Client, ClientSession};
 use relaybus::store::{DeliveryQuery, DeliveryStatus, EventStore};
-use relaybus::{BoxError, Envelope, Event, Handler, RelayBus, State, consumer};
+use relaybus::{BoxError, Envelope, Event, Handler, State, consumer};
 use relaybus_servers::mongodb::{Mongodb, Sharded};
 use relaybus_stores::mongodb::{MongoOptions, MongoStore};
 use serde::{Deserialize, Serialize};
@@ -46,8 +46,8 @@ async fn the_store_works_with_low_server_limits_on_transaction_lifetime_and_pipe
     let server = Mongodb::replica_set_with(1, &limits).unwrap();
     let place = Place::at(&server.url());
     let (store, runs) = (place.store().await, Arc::new(AtomicUsize::new(0)));
-    let bus = RelayBus::builder(MongoStore::clone(&store))
-        .provide((MongoStore::clone(&store), runs.clone()));
+    let bus =
+        unsubscribed(MongoStore::clone(&store)).provide((MongoStore::clone(&store), runs.clone()));
     let bus = bus
         .handlers(relaybus::handlers![slow_report])
         .build()
@@ -184,7 +184,7 @@ async fn a_store_with_only_one_connection_falls_back_to_polling() {
         counted.fetch_add(1, SeqCst);
         std::future::ready(())
     });
-    let bus = RelayBus::builder(place.options().with_client(client).unwrap())
+    let bus = unsubscribed(place.options().with_client(client).unwrap())
         .handler(handler)
         .build()
         .unwrap();

@@ -158,9 +158,7 @@ async fn a_worker_that_resumes_within_its_lease_finishes_its_non_transactional_h
             async move { drop(release.wait_for(|is_released| *is_released).await) }
         });
         let dispatcher = DispatcherOptions::default().poll_interval("100ms");
-        let bus = RelayBus::builder(store)
-            .dispatcher(dispatcher)
-            .handler(handler);
+        let bus = unsubscribed(store).dispatcher(dispatcher).handler(handler);
         let bus: RelayBus<MongoStore> = bus.build().unwrap();
         bus.start().await.unwrap();
         bus
@@ -227,7 +225,7 @@ async fn a_handler_with_global_concurrency_does_not_continue_its_run_after_a_tak
         let dispatcher = DispatcherOptions::default()
             .poll_interval("100ms")
             .lease("9s");
-        let bus = RelayBus::builder(store)
+        let bus = unsubscribed(store)
             .dispatcher(dispatcher)
             .handler(handler.global_concurrency(1));
         let bus = bus.build().unwrap();

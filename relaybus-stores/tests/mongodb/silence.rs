@@ -272,8 +272,7 @@ async fn tallying(database: &str, url: &str) -> RelayBus<MongoStore> {
         .await
         .unwrap();
     // The lease and the server's transaction timeout outlast the test, so recovery cannot rely on either.
-    let bus =
-        RelayBus::builder(store.clone()).dispatcher(DispatcherOptions::default().lease("10m"));
+    let bus = unsubscribed(store.clone()).dispatcher(DispatcherOptions::default().lease("10m"));
     let bus = bus
         .provide(store)
         .handlers(relaybus::handlers![tally])
@@ -390,7 +389,7 @@ async fn busy_pair(
             let mut release = release.clone();
             async move { drop(release.wait_for(|is_released| *is_released).await) }
         });
-        let bus = RelayBus::builder(place.options().connect(&place.url).await.unwrap())
+        let bus = unsubscribed(place.options().connect(&place.url).await.unwrap())
             .dispatcher(DispatcherOptions::default().shutdown_timeout("2m"))
             .handler(handler)
             .build()

@@ -42,7 +42,7 @@ async fn books(
 
 async fn bus(store: &MongoStore, budget: Duration) -> RelayBus<MongoStore> {
     store.db().create_collection("orders").await.unwrap();
-    RelayBus::builder(store.clone())
+    unsubscribed(store.clone())
         .transaction_timeout(budget)
         .provide(store.clone())
         .handlers(handlers![books])
@@ -117,7 +117,7 @@ async fn contention_for_a_key_within_one_process_costs_no_extra_commands() {
     let (store, proxy) = place.proxied().await;
     let (here, there) = (
         bus(&store, PATIENCE).await,
-        RelayBus::builder((*place.store().await).clone())
+        unsubscribed((*place.store().await).clone())
             .transaction_timeout(PATIENCE)
             .build()
             .unwrap(),
@@ -488,7 +488,7 @@ async fn no_write_is_repeated_after_a_handler_has_committed_a_shared_transaction
     let place = Place::new();
     let store = place.store().await;
     store.db().create_collection("orders").await.unwrap();
-    let builder = RelayBus::builder((*store).clone()).handlers(handlers![commits]);
+    let builder = unsubscribed((*store).clone()).handlers(handlers![commits]);
     let builder = builder.provide((*store).clone()).provide(AtomicU32::new(0));
     let bus = builder.build().unwrap();
     bus.publish_all_detached([(); 5].map(|()| Paid {}))

@@ -11,7 +11,7 @@ use relaybus::{DispatcherOptions, Envelope, Event, Handler, HandlerContext, Rela
 use relaybus_stores::mongodb::{MongoOptions, MongoStore};
 use serde::{Deserialize, Serialize};
 
-use crate::kit::{Place, collection, count};
+use crate::kit::{Place, collection, count, unsubscribed};
 
 const THEN: DateTime = DateTime::from_millis(1_700_000_000_000);
 const UUID: &str = "0192f5c4-0000-7000-8000-000000000001";
@@ -76,7 +76,7 @@ async fn started(store: &MongoStore) -> (RelayBus<MongoStore>, Arc<Mutex<Vec<Str
             std::future::ready(())
         },
     );
-    let bus = RelayBus::builder(store.clone())
+    let bus = unsubscribed(store.clone())
         .source("shop")
         .handler(book)
         .dispatcher(DispatcherOptions::default().enabled(false))

@@ -25,6 +25,7 @@ fn bus<S: EventStore>(store: S, handler: &str) -> (RelayBus<S>, UnboundedReceive
     let options = DispatcherOptions::default().poll_interval("600s");
     (
         RelayBus::builder(store)
+            .durable_subscriptions(false)
             .dispatcher(options)
             .handler(keep)
             .build()

@@ -38,26 +38,29 @@ fn bus<S: EventStore>(store: S, attempts: u32) -> RelayBusBuilder<S> {
         max_delay: Duration::from_millis(50),
         ..RetryPolicy::default()
     };
-    RelayBus::builder(store).retry(retry).handler(Handler::new(
-        "jobs",
-        async |event: Envelope<Job>, _: HandlerContext| {
-            let job = event.payload.name;
-            if let Some(path) = std::env::var_os(JOURNAL) {
-                let mut journal = std::fs::OpenOptions::new()
-                    .append(true)
-                    .create(true)
-                    .open(path)
-                    .unwrap();
-                writeln!(journal, "{job}").unwrap();
-            }
-            if job.starts_with("culprit") {
-                // Let the other deliveries of the same claim start before the crash.
-                tokio::time::sleep(Duration::from_millis(50)).await;
-                std::process::abort();
-            }
-            tokio::time::sleep(Duration::from_millis(200)).await;
-        },
-    ))
+    RelayBus::builder(store)
+        .durable_subscriptions(false)
+        .retry(retry)
+        .handler(Handler::new(
+            "jobs",
+            async |event: Envelope<Job>, _: HandlerContext| {
+                let job = event.payload.name;
+                if let Some(path) = std::env::var_os(JOURNAL) {
+                    let mut journal = std::fs::OpenOptions::new()
+                        .append(true)
+                        .create(true)
+                        .open(path)
+                        .unwrap();
+                    writeln!(journal, "{job}").unwrap();
+                }
+                if job.starts_with("culprit") {
+                    // Let the other deliveries of the same claim start before the crash.
+                    tokio::time::sleep(Duration::from_millis(50)).await;
+                    std::process::abort();
+                }
+                tokio::time::sleep(Duration::from_millis(200)).await;
+            },
+        ))
 }
 
 /// Returns the store's location if this process was started as a worker.

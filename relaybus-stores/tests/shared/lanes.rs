@@ -116,6 +116,7 @@ impl<S: EventStore> Fleet<S> {
                 }
             });
             let bus = RelayBus::builder(store)
+                .durable_subscriptions(false)
                 .dispatcher(options.clone())
                 .handler(jobs.concurrency(limit));
             fleet.buses.push(bus.build().unwrap());
@@ -263,7 +264,11 @@ pub(crate) async fn a_canary_gets_the_events_of_a_new_type(
     _together: u8,
 ) {
     let mut stores = stores(factory, 2).await.into_iter();
-    let mut builder = || RelayBus::builder(stores.next().unwrap()).dispatcher(options());
+    let mut builder = || {
+        RelayBus::builder(stores.next().unwrap())
+            .durable_subscriptions(false)
+            .dispatcher(options())
+    };
     let jobs = Handler::new("jobs", async |_: Envelope<Job>, _: HandlerContext| {});
     let old = builder().handler(jobs).build().unwrap();
     let handled: Arc<Semaphore> = Arc::new(Semaphore::new(0));

@@ -21,6 +21,7 @@ async fn remind(_: &TrialEnded) -> relaybus::Result {
 
 pub(crate) fn bus<S: EventStore>(store: S) -> RelayBus<S> {
     RelayBus::builder(store)
+        .durable_subscriptions(false)
         .handlers(handlers![remind])
         .build()
         .unwrap()

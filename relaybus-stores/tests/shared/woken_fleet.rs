@@ -110,7 +110,10 @@ impl<S: EventStore> Fleet<S> {
             completed: 0.into(),
         };
         let options = DispatcherOptions::default().poll_interval("1h").lease("6h");
-        let builder = RelayBus::builder(store).dispatcher(options).reports(false);
+        let builder = RelayBus::builder(store)
+            .durable_subscriptions(false)
+            .dispatcher(options)
+            .reports(false);
         let handlers = (0..self.handlers)
             .map(|number| Handler::raw(format!("h{number}"), ["suite.happened"], async |_, _| {}));
         let bus = handlers

@@ -253,6 +253,7 @@ async fn a_tick_missed_during_an_outage_is_published_only_once() {
     let (service, monthly) = (Service::new(), schedule("@monthly").catch_up(CatchUp::All));
     let frozen = service.deploy("01-31T00:00", monthly.clone()).await;
     service.deploy("02-02T00:00", monthly.clone()).await;
+    service.clock.set(at("02-27T00:00"));
     let added = Handler::new("added", service.recorder.handler());
     let bus = service
         .builder(monthly.clone())

@@ -74,7 +74,7 @@ fn billing<S: EventStore>(store: S, rabbit: RabbitMqTransport) -> RelayBusBuilde
     RelayBus::builder(store)
         .durable_subscriptions(true)
         .transport(Arc::new(rabbit))
-        .source("shop")
+        .source("billing")
         .route(Route::to("rabbitmq", OrderPaid::TYPE).event::<OrderPaid>())
         .receive_from("rabbitmq", [PriceChanged::TYPE])
 }

@@ -96,6 +96,7 @@ async fn only_users_with_full_access_can_unsubscribe_a_removed_handler() {
         "every worker may only be down"
     );
     let other = RelayBus::builder(store.clone())
+        .durable_subscriptions(false)
         .handler(Handler::raw("other", ["other.v1"], async |_, _| ()))
         .build()
         .unwrap();

@@ -153,6 +153,7 @@ pub(crate) async fn a_worker_starts_beside_a_long_transaction_and_gets_its_event
         .await
         .unwrap();
     // This event commits before the handler subscribes, so the backfill must leave it out.
+    // relaybus-lint: allow(publish_detached): the event must commit beside the open transaction
     api.publish_detached(opened(99))
         .key("beside")
         .await
