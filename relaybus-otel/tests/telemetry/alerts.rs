@@ -8,6 +8,7 @@ use relaybus::admin::{Action, Actor, DeadLetters, HandlerId, PauseTarget};
 use relaybus::bus::RelayBusBuilder;
 use relaybus::clock::Clock;
 use relaybus::recurring::{Cron, Recurring};
+use relaybus::retry::RetryOverrides;
 use relaybus::store::timers::TimerWrite;
 use relaybus::store::{EventStore, StoreTransaction, TransactionOptions};
 use relaybus::{Backfill, Envelope, Error, Handler, RelayBus, Route};
@@ -51,21 +52,27 @@ async fn a_consumer_or_a_route_without_its_broker_pages() {
         let transport = Arc::new(broker.transport("broker", "shop"));
         let builder = service.process().transport(transport);
         let builder = if is_route {
-            builder
-                .source("shop")
-                .route(Route::to("broker", "orders").event::<Placed>())
+            // With the default delays, jitter decides whether the tenth attempt falls within the outage.
+            let retry = RetryOverrides {
+                max_delay: Some(Duration::from_secs(10)),
+                ..RetryOverrides::NONE
+            };
+            let route = Route::to("broker", "orders").event::<Placed>();
+            builder.source("shop").route(route.retry(retry))
         } else {
             builder.receive_from("broker", ["orders"])
         };
+        let route = "relaybus.transport:broker:orders";
+        let lasting = Vec::from_iter(is_route.then_some(("RelayBusDeliveryKeepsFailing", route)));
         let bus = start(builder, taking("ship", 1)).await;
         broker.set_away(true);
         bus.publish_detached(Placed {}).await.unwrap();
         service.pass_minutes(7).await;
-        service.expect_alerts(&[(IMPAIRED, "transport")]);
+        service.expect_alerts(&[&lasting[..], &[(IMPAIRED, "transport")]].concat());
         service.expect_series(r#"ALERTS{alertstate="firing", severity="page"}"#);
         broker.set_away(false);
         service.pass_minutes(2).await;
-        service.expect_alerts(&[]);
+        service.expect_alerts(&lasting);
         service.exit(bus).await;
         service.verify();
     }

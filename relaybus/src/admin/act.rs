@@ -213,11 +213,7 @@ impl Admin {
             Action::HandOver { from, to } => self.next_hand_over(progress, from, to).await?,
             Action::EndSession { session } => Change::EndSession(session),
             Action::Purge { completed, dead } => {
-                let before = |age| progress.planned_at.before(age).max(Timestamp::EPOCH);
-                let mut request = PurgeRequest::new(BATCH);
-                request.completed_before = completed.map(before);
-                request.dead_before = dead.map(before);
-                Change::Purge(request)
+                Change::Purge(purge_request(progress.planned_at, completed, dead))
             }
             Action::Unsubscribe {
                 handler,
@@ -277,6 +273,19 @@ impl Admin {
             .filter(|delivery| delivery.status == DeliveryStatus::Pending)
             .map(Box::new))
     }
+}
+
+/// The request for one step of a purge that was planned `at`.
+fn purge_request(
+    at: Timestamp,
+    completed: Option<Duration>,
+    dead: Option<Duration>,
+) -> PurgeRequest {
+    let before = |age| at.before(age).max(Timestamp::EPOCH);
+    let mut request = PurgeRequest::new(BATCH);
+    request.completed_before = completed.map(before);
+    request.dead_before = dead.map(before);
+    request
 }
 
 impl Progress {

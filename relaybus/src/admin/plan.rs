@@ -119,12 +119,8 @@ impl Admin {
                 first,
                 spread,
             } => {
-                let count = self.plan_selection(&mut plan, selection, *first).await?;
-                plan_spread(&mut plan, count, spread.unwrap_or_default());
-                self.warn_of_erased(&mut plan, selection, count).await?;
-                self.warn_of_overtaking(&mut plan, selection, count).await?;
-                self.warn_of_standstill(&mut plan, &selection.handler)
-                    .await?;
+                self.plan_requeue(&mut plan, selection, *first, *spread)
+                    .await?
             }
             Action::Discard { selection } => self.plan_discard(&mut plan, selection).await?,
             Action::RunRetries {
@@ -175,6 +171,20 @@ impl Admin {
         }
         self.warn_of_crashes(&mut plan).await?;
         Ok(plan)
+    }
+
+    async fn plan_requeue(
+        &self,
+        plan: &mut Plan,
+        selection: &DeadLetters,
+        first: Option<u64>,
+        spread: Option<Duration>,
+    ) -> Result {
+        let count = self.plan_selection(plan, selection, first).await?;
+        plan_spread(plan, count, spread.unwrap_or_default());
+        self.warn_of_erased(plan, selection, count).await?;
+        self.warn_of_overtaking(plan, selection, count).await?;
+        self.warn_of_standstill(plan, &selection.handler).await
     }
 
     async fn plan_discard(&self, plan: &mut Plan, selection: &DeadLetters) -> Result {

@@ -7,6 +7,7 @@ use axum::{Router, routing::get};
 use opentelemetry_prometheus::ResourceSelector;
 use opentelemetry_sdk::{Resource, metrics::SdkMeterProvider};
 use prometheus::{Registry, TextEncoder};
+use relaybus::{Envelope, Handler, MemoryStore, RelayBus};
 use relaybus_otel::Telemetry;
 use relaybus_servers::{Process, free_port, prometheus::Prometheus};
 use serde_json::Value;
@@ -36,6 +37,7 @@ fn prometheus_answers_every_query_of_the_dashboard() {
     let (meters, second) = runtime.block_on(second_service());
     let telemetry = Telemetry::global().meter_provider(&meters);
     bad_day::live_through(&telemetry);
+    keep_failing(&telemetry);
     let address = format!("127.0.0.1:{}", free_port().unwrap());
     let rules = Path::new(SHIPPED).join("relaybus.rules.yml");
     let mut prometheus = Prometheus::start(&[&address, &second], &rules).unwrap();
@@ -66,6 +68,22 @@ fn prometheus_answers_every_query_of_the_dashboard() {
         .filter(|word| word.starts_with("relaybus_") || *word == "target_info")
         .filter(|word| !["relaybus_failure_stage", "relaybus_problem_kind"].contains(word))
         .for_each(has_data);
+}
+
+/// Makes one delivery fail more than ten times, in virtual time.
+#[tokio::main(flavor = "current_thread", start_paused = true)]
+async fn keep_failing(telemetry: &Telemetry) {
+    let fails = async |_: Envelope<bad_day::Placed>, _| Err::<(), _>("the bank does not answer");
+    let bus = RelayBus::builder(MemoryStore::new())
+        .clock(bad_day::clock())
+        .observer(telemetry.observer())
+        .handler(Handler::new("fails", fails))
+        .build()
+        .unwrap();
+    bus.start().await.unwrap();
+    bus.publish_detached(bad_day::Placed {}).await.unwrap();
+    bad_day::pass(3_600).await;
+    bus.stop().await.unwrap();
 }
 
 /// Returns the queries of the dashboard's panels and annotation, with Grafana's variables substituted.

@@ -138,6 +138,7 @@ async fn change(
 fn pending_binds(delivery: &Delivery) -> Binds {
     Binds::default()
         .with("handler", delivery.id.handler().as_str())
+        .with("id", encode_id(delivery.id.event_id().as_str()))
         .with("due_at", delivery.due_at.as_micros())
         .with("seq", delivery.position)
         .with("claims", delivery.claims)

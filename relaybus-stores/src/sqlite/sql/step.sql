@@ -27,19 +27,21 @@ json_each(:rows) j CROSS JOIN {dead} d ON d.seq = j.value ->> 0 AND d.handler = 
 -- Makes a pending delivery due now. A follower that is due within a minute may have become due and been claimed in a
 -- run while this transaction waited for the write lock. The follower's own row would not show that claim. Such a
 -- follower is therefore changed only if `is_outside_run` proves that it is not in a run.
--- binds: handler due_at seq claims key now
+-- binds: handler id due_at seq claims key now
 UPDATE {ready} SET due_at = :now, claims = claims + 1 WHERE {>free_head} AND due_at > :now;
 UPDATE {waiting} SET due_at = :now, claims = claims + 1 WHERE {>follower} AND due_at > :now
   AND (due_at > :now + 60000000 OR {>is_outside_run});
 
 -- name: free_head
-handler = :handler AND due_at = :due_at AND seq = :seq AND claims = :claims AND session IS NULL
+-- Since it was read, `join_key` may have given the delivery a key, or moved it together with another handler's.
+handler = :handler AND due_at IN (:due_at, :due_at - 1) AND claims = :claims AND key IS :key AND session IS NULL
+  AND seq IN (:seq, (SELECT seq FROM {events} WHERE id = :id))
 
 -- name: follower
 handler = :handler AND key = :key AND seq = :seq AND claims = :claims
 
 -- name: give_up
--- binds: handler due_at seq claims key now error error_id keys
+-- binds: handler id due_at seq claims key now error error_id keys
 INSERT INTO {dead} (seq, handler, key, due_at, claims, attempts, died_at, last_error, error_id, failures)
 SELECT seq, handler, key, due_at, claims + 1, attempts, :now, :error, :error_id, failures FROM {ready} WHERE {>free_head}
 UNION ALL SELECT seq, handler, key, due_at, claims + 1, attempts, :now, :error, :error_id, failures FROM {waiting}

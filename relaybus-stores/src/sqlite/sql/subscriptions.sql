@@ -44,7 +44,7 @@ SELECT e.seq, e.id, e.type, e.created_at, e.headers, e.unordered IS 2 AS has_joi
 {>event_summary} WHERE e.seq > (SELECT max(seq) FROM {events}) - :limit AND e.created_at >= :since;
 
 -- name: discard_pending
--- binds: handler due_at seq claims key keys
+-- binds: handler id due_at seq claims key keys
 DELETE FROM {ready} WHERE {>free_head};
 DELETE FROM {waiting} WHERE {>follower} AND {>is_outside_run};
 {#keys}{>promote_head}{/keys}

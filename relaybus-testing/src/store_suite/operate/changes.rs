@@ -2,7 +2,7 @@
 
 use relaybus::store::DeliveryStatus::{Dead, Pending};
 use relaybus::store::operate::{Change, Delivery, Listing};
-use relaybus::store::{AppendOutcome, PurgeRequest, Settled};
+use relaybus::store::{AppendOutcome, PurgeRequest, Settled, Settlement, Verdict};
 
 use super::desk::{
     all_dead, delivery, dies_of, discard, give_up, key, keyed, kind, names, only, requeue, run_now,
@@ -93,6 +93,34 @@ pub async fn an_event_remembers_what_was_discarded_and_delivered<F: StoreFactory
         .await;
     assert_eq!(repeated, [AppendOutcome::Known { added: 0 }]);
     assert_eq!(rig.statistics(at(3)).await.dead, 0);
+    rig.close().await;
+}
+
+/// Checks changes to a delayed event's deliveries that were read before one of them joined its key. The change to the
+/// other handler's delivery applies, and that to the joined one does not strand the key's next delivery.
+pub async fn a_change_that_races_with_a_join_strands_nothing<F: StoreFactory>(f: &F) {
+    let Some(rig) = Rig::operated(f).await else {
+        return;
+    };
+    let delayed = event("delayed").key("k").to(&["h", "i"]).due(at(900));
+    rig.append([delayed.unordered()], at(0)).await;
+    let early = run_now(&rig.seen("h", "delayed").await);
+    assert_eq!(rig.change(early, at(1)).await, 1);
+    let (own, other) = (
+        rig.seen("h", "delayed").await,
+        rig.seen("i", "delayed").await,
+    );
+    let mut worker = rig.worker(&["h"], at(1)).await;
+    let claimed = worker.claim_all(1, at(1)).await.remove(0);
+    let join = Settlement::new(claimed.lease, Verdict::Join { key: key("k") });
+    worker.settle_many(&[join], at(2)).await;
+    worker.close(at(2)).await;
+    rig.append([event("next").key("k")], at(2)).await;
+
+    assert_eq!(rig.change(run_now(&other), at(3)).await, 1);
+    rig.change(give_up(&own), at(3)).await;
+    let mut worker = rig.worker(&["h"], at(4)).await;
+    assert!(ids(&worker.drain(at(4)).await).contains(&"next"));
     rig.close().await;
 }
 

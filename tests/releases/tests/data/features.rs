@@ -8,7 +8,7 @@ pub(crate) mod vocabulary;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 
-use relaybus::admin::{Action, ActionRecord, Actor, DeliveryId, HandlerId, PauseTarget};
+use relaybus::admin::{Action, ActionRecord, DeliveryId, HandlerId, PauseTarget};
 use relaybus::bus::RetentionOptions;
 use relaybus::event::EventId;
 use relaybus::publish::PublishReceipt;
@@ -59,6 +59,11 @@ pub(crate) async fn run(store: impl EventStore + Clone, release: &str, store_nam
     assert_eq!(accounts, free);
     assert_eq!(handled.remove("texts").unwrap(), ["other-tenant"]);
     assert_eq!(handled.remove("vault").unwrap(), ["sealed"]);
+    // The worker has continued the interrupted backfill.
+    let projected: Vec<String> = handled.remove("projection").unwrap();
+    assert_eq!(projected, ["note-1", "note-2", "note-3"]);
+    let backfill: ActionRecord = bus.admin().action(4).await.unwrap();
+    assert_eq!((backfill.count, backfill.is_finished), (3, true));
     assert!(handled.is_empty(), "{handled:?}");
 
     release_the_rest(&bus).await;
@@ -75,7 +80,6 @@ pub(crate) async fn run(store: impl EventStore + Clone, release: &str, store_nam
     assert_eq!(others, ["given-up", "postponed"]);
     assert_eq!(take("calls"), ["limited"]);
     assert_eq!(take("texts"), ["tenant-limited"]);
-    assert_eq!(take("projection"), ["note-1", "note-2", "note-3"]);
     assert!(handled.is_empty(), "{handled:?}");
     check_remainder(&bus).await;
     bus.stop().await.unwrap();
@@ -161,12 +165,6 @@ async fn release_the_rest(bus: &RelayBus) {
     for handler in ["calls", "texts"].map(HandlerId::from_static) {
         act(bus, Action::Resume(PauseTarget { handler, key: None })).await;
     }
-    let backfill: ActionRecord = bus
-        .admin()
-        .continue_action(4, &Actor::new("test"))
-        .await
-        .unwrap();
-    assert_eq!((backfill.count, backfill.is_finished), (3, true));
 }
 
 /// Checks that two deliveries stay unfinished: one whose payload was erased, and a delayed one that is not due yet.
