@@ -15,17 +15,6 @@ async fn through_kafka_each_event_is_handled_once_and_in_order() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn through_ordered_rabbitmq_each_event_is_handled_once_and_in_order() {
-    println!(
-        "{}",
-        run::<OnRabbitMq<true>>(MEMBER.as_ref()).await.unwrap()
-    );
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn through_rabbitmq_each_event_is_handled_once() {
-    println!(
-        "{}",
-        run::<OnRabbitMq<false>>(MEMBER.as_ref()).await.unwrap()
-    );
+async fn through_rabbitmq_each_event_is_handled_once_and_in_order() {
+    println!("{}", run::<OnRabbitMq>(MEMBER.as_ref()).await.unwrap());
 }

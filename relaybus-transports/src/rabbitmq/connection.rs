@@ -21,9 +21,7 @@ use lapin::uri::{AMQPScheme, AMQPUri};
 use lapin::{AsyncTcpStream, Channel, Connection, ConnectionProperties, ErrorKind, Event};
 use relaybus::{BoxError, Error, Result};
 
-use super::error::{
-    ACCESS_REFUSED, NOT_ALLOWED, cannot, is_token_expired, reply_code, unavailable,
-};
+use super::error::{ACCESS_REFUSED, NOT_ALLOWED, cannot, reply_code, unavailable};
 use crate::shared::background::{lock, pause, within};
 
 /// Seconds between heartbeats unless the URL says otherwise. A silent broker is noticed after two.
@@ -64,22 +62,13 @@ impl Endpoint {
         !matches!(&self.url, Url::Fixed(list) if urls_in(list).len() == 1)
     }
 
-    /// Returns the endpoint with those of the application's current URLs that have another token than `link`.
-    pub(super) async fn renewed(&self, link: &Link) -> Result<Self> {
+    /// Returns the application's current URLs.
+    pub(super) async fn uris(&self) -> Result<Vec<AMQPUri>> {
         let list: String = self.urls().await?;
-        let mut urls: Vec<&str> = urls_in(&list);
-        let expired: String = lock(&link.uri).authority.userinfo.password.clone();
-        urls.retain(|url| {
-            self.parse(url)
-                .is_ok_and(|uri| uri.authority.userinfo.password != expired)
-        });
-        if urls.is_empty() {
-            return Err(unavailable(
-                "the URL is not valid, or still has the expired token",
-            ));
-        }
-        let (url, tls) = (Url::Fixed(urls.join(",")), self.tls.clone());
-        Ok(Self { url, tls })
+        urls_in(&list)
+            .into_iter()
+            .map(|url| self.parse(url))
+            .collect()
     }
 
     async fn urls(&self) -> Result<String> {
@@ -324,37 +313,28 @@ impl Link {
         unavailable("the connection was lost")
     }
 
-    /// Resolves when the broker rejects a request on any channel because the token has expired.
-    pub(super) async fn token_expiry(&self) {
-        let mut events = pin!(self.connection.events_listener());
-        while let Some(event) = events.next().await {
-            if let Event::Error(error) = event
-                && reply_code(&error) == Some(ACCESS_REFUSED)
-                && is_token_expired(&error)
-            {
-                return;
-            }
-        }
-        std::future::pending().await
+    pub(super) fn password(&self) -> String {
+        lock(&self.uri).authority.userinfo.password.clone()
     }
 
-    /// Sends the token of `renewed` on this connection. The broker closes the connection if it refuses the token.
-    pub(super) async fn update_token(&self, renewed: &Endpoint) -> Result<()> {
-        let list: String = renewed.urls().await?;
-        // A URL that differs in more than its token may lead to another broker, which the consumer must then move to.
-        let uri: AMQPUri = urls_in(&list)
+    /// Returns the token of this connection's URL among `uris`, if it is a new one. Fails if that URL is not among them,
+    /// because the others may lead to another broker.
+    pub(super) fn new_token(&self, uris: Vec<AMQPUri>) -> Result<Option<String>> {
+        let own: AMQPUri = without_password(&lock(&self.uri));
+        let uri: AMQPUri = uris
             .into_iter()
-            .filter_map(|url| renewed.parse(url).ok())
-            .find(|uri| without_password(uri) == without_password(&lock(&self.uri)))
+            .find(|uri| without_password(uri) == own)
             .ok_or_else(|| unavailable("the URL has changed in more than its token"))?;
-        let token: &str = &uri.authority.userinfo.password;
-        let updated = self
-            .connection
-            .update_secret(token.into(), "the token has expired".into());
-        updated
+        Ok(Some(uri.authority.userinfo.password).filter(|token| *token != self.password()))
+    }
+
+    /// Sends a new token on this connection. The broker closes the connection if it rejects the token.
+    pub(super) async fn update_token(&self, token: String) -> Result<()> {
+        self.connection
+            .update_secret(token.as_str().into(), "the token expires".into())
             .await
-            .map_err(|error| unavailable(format!("the broker refused the token ({error})")))?;
-        *lock(&self.uri) = uri;
+            .map_err(|error| unavailable(format!("the broker rejected the new token ({error})")))?;
+        lock(&self.uri).authority.userinfo.password = token;
         // The new token can have other permissions.
         lock(&self.undeclarable).clear();
         Ok(())
@@ -367,13 +347,9 @@ impl Link {
         }
     }
 
-    /// Closes the connection gracefully, unless the broker has blocked it. The broker confirms the close of the
-    /// consumer's channel only after it has processed the earlier acknowledgements.
-    pub(super) async fn close(&self, consumer: Option<&Channel>) {
+    /// Closes the connection gracefully, unless the broker has blocked it.
+    pub(super) async fn close(&self) {
         let goodbye = async {
-            if let Some(channel) = consumer {
-                let _ = channel.close(REPLY_SUCCESS, "OK".into()).await;
-            }
             let _ = self.connection.close(REPLY_SUCCESS, "OK".into()).await;
             // Wait until lapin stops reading, or it would log the socket's shutdown as an error.
             while self.connection.status().closing() {
@@ -401,7 +377,7 @@ fn is_unreachable(error: &lapin::Error) -> bool {
     matches!(error.kind(), ErrorKind::IOError(error) if matches!(error.kind(), AddrNotAvailable | ConnectionRefused | NetworkUnreachable))
 }
 
-/// Closes a channel and waits briefly for the broker, so that the channel's number is free again.
+/// Closes a channel and waits briefly for the broker, which has then processed its acknowledgements and freed its number.
 pub(super) async fn close_channel(channel: &Channel) {
     if channel.status().connected() {
         within(GOODBYE, channel.close(REPLY_SUCCESS, "OK".into())).await;

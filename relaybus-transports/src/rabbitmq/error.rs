@@ -30,16 +30,8 @@ pub(super) fn is_queue_down(error: &lapin::Error) -> bool {
     reply_code(error) == Some(NOT_FOUND) && !error.to_string().contains("NOT_FOUND - no ")
 }
 
-/// Whether an error's text reports an expired OAuth 2 token. The broker may truncate the text after the name of its
-/// OAuth 2 backend, which it mentions in this form only for an expiry.
-pub(super) fn is_token_expired(error: &impl ToString) -> bool {
-    let text: String = error.to_string();
-    text.contains("token has expired") || text.contains("', backend rabbit_auth_backend_oauth2")
-}
-
-/// Whether the broker rejected a request because it could not check the permission, as during an LDAP outage.
-pub(super) fn is_backend_failure(error: &lapin::Error) -> bool {
-    error.to_string().contains("', backend ")
+pub(super) fn is_missing(error: &lapin::Error) -> bool {
+    reply_code(error) == Some(NOT_FOUND) && !is_queue_down(error)
 }
 
 /// Converts a failure to connect or to declare. A failure that no retry can fix becomes a configuration error.
@@ -60,8 +52,9 @@ pub(super) fn unavailable(message: impl Into<String>) -> Error {
     retryable("RELAYBUS_RABBITMQ_UNAVAILABLE", message.into())
 }
 
-pub(super) fn token_expired() -> Error {
-    unavailable("the connection's access token has expired")
+/// Ends work on a channel for a reason that is not the broker's.
+pub(super) fn aborted(reason: impl ToString) -> lapin::Error {
+    std::io::Error::other(reason.to_string()).into()
 }
 
 pub(super) fn rejected(routing_key: &str) -> Error {

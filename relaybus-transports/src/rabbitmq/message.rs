@@ -10,15 +10,17 @@ use relaybus::clock::Timestamp;
 use relaybus::codec::Message;
 
 use super::error::limit_exceeded;
+use crate::shared::invalid::Invalid;
 
 const PERSISTENT: u8 = 2;
 /// The header in which a copy keeps the message's original routing key.
-pub(super) const ROUTING_KEY: &str = "x-relaybus-routing-key";
-const DELIVERY_COUNT: &str = "x-delivery-count";
+const ROUTING_KEY: &str = "x-relaybus-routing-key";
 /// The headers with the queue's delivery counters. They change between deliveries, so they are hidden from codecs.
-pub(super) const COUNTERS: [&str; 2] = [DELIVERY_COUNT, "x-acquired-count"];
+const COUNTERS: [&str; 2] = ["x-delivery-count", "x-acquired-count"];
 /// The bytes of the header frame that are reserved for the properties and for headers that the broker adds.
 const FRAME_RESERVE: usize = 4096;
+
+type Setter = fn(BasicProperties, ShortString) -> BasicProperties;
 
 /// A message that is within the limits of AMQP. Beyond them the client panics or ends the connection.
 pub(super) struct Outgoing {
@@ -44,7 +46,6 @@ impl Outgoing {
     }
 
     pub(super) fn of(message: Message<'_>, frame_max: usize) -> Result<Self> {
-        type Setter = fn(BasicProperties, ShortString) -> BasicProperties;
         let mut headers = FieldTable::default();
         for (name, value) in message.headers {
             headers.insert(short("a header name", name)?, text(value));
@@ -140,32 +141,12 @@ fn time_of(seconds: u64) -> Option<Timestamp> {
     (seconds < 253_402_300_800).then(|| Timestamp::from_micros(seconds.cast_signed() * 1_000_000))
 }
 
-/// Returns the message's original routing key, even after it has been through a retry queue.
+/// Returns the message's original routing key, even if it is a copy, such as a replayed dead letter.
 pub(super) fn routing_key(delivery: &Delivery) -> &str {
-    let noted = header(delivery, ROUTING_KEY).and_then(AMQPValue::as_long_string);
+    let headers = delivery.properties.headers().as_ref();
+    let noted = headers.and_then(|headers| headers.inner().get(ROUTING_KEY)?.as_long_string());
     let noted = noted.and_then(|key| str::from_utf8(key.as_bytes()).ok());
     noted.unwrap_or(delivery.routing_key.as_str())
-}
-
-/// Whether a message has been redelivered often enough to be a possible poison message. Any restart causes one
-/// redelivery.
-pub(super) fn is_suspect(delivery: &Delivery) -> bool {
-    returns(delivery) >= 2
-}
-
-/// How often the message has been returned to its queue.
-pub(super) fn returns(delivery: &Delivery) -> u64 {
-    number(delivery, DELIVERY_COUNT).unwrap_or(0)
-}
-
-/// Reads an integer header of any width.
-pub(super) fn number<N: std::str::FromStr>(delivery: &Delivery, name: &str) -> Option<N> {
-    let digits = as_text(header(delivery, name)?)?;
-    str::from_utf8(&digits).ok()?.parse().ok()
-}
-
-fn header<'d>(delivery: &'d Delivery, name: &str) -> Option<&'d AMQPValue> {
-    delivery.properties.headers().as_ref()?.inner().get(name)
 }
 
 fn as_text(value: &AMQPValue) -> Option<Cow<'_, [u8]>> {
@@ -190,4 +171,47 @@ fn as_text(value: &AMQPValue) -> Option<Cow<'_, [u8]>> {
         | AMQPValue::Void => return None,
     };
     Some(written.into_bytes().into())
+}
+
+/// Copies a message's properties for the dead-letter queue, except for two. `expiration` would make a dead letter expire, and the broker accepts
+/// `user_id` only from that user.
+pub(super) fn for_dead_letter(delivery: &Delivery, why: &Invalid) -> BasicProperties {
+    let given = &delivery.properties;
+    // `CC` would route the copy to further queues, and `x-death` would make the broker mistake a replay for a cycle.
+    let is_kept = |name: &str| !["CC", "x-death"].contains(&name) && !COUNTERS.contains(&name);
+    let original = given.headers().as_ref().map(FieldTable::inner);
+    let mut headers = original.cloned().unwrap_or_default();
+    headers.retain(|name, _| is_kept(name.as_str()));
+    let added = [
+        (ROUTING_KEY, routing_key(delivery)),
+        ("x-relaybus-dead-letter-reason", why.reason.as_str()),
+        ("x-relaybus-dead-letter-error-name", why.class.name),
+        ("x-relaybus-dead-letter-error-code", why.class.code),
+    ];
+    headers.extend(added.map(|(name, value)| (name.into(), text(value))));
+    let mut copy = BasicProperties::default().with_headers(headers.into());
+    let texts: [(_, Setter); 7] = [
+        (given.content_type(), BasicProperties::with_content_type),
+        (
+            given.content_encoding(),
+            BasicProperties::with_content_encoding,
+        ),
+        (given.correlation_id(), BasicProperties::with_correlation_id),
+        (given.reply_to(), BasicProperties::with_reply_to),
+        (given.message_id(), BasicProperties::with_message_id),
+        (given.kind(), BasicProperties::with_type),
+        (given.app_id(), BasicProperties::with_app_id),
+    ];
+    for (value, set) in texts {
+        if let Some(value) = value {
+            copy = set(copy, value.clone());
+        }
+    }
+    if let Some(priority) = given.priority() {
+        copy = copy.with_priority(*priority);
+    }
+    if let Some(timestamp) = given.timestamp() {
+        copy = copy.with_timestamp(*timestamp);
+    }
+    copy
 }

@@ -11,28 +11,30 @@
 //! ```
 //!
 //! The transport uses one topic exchange. When sending, a destination is a routing key. When subscribing, it is a
-//! binding pattern such as `orders.*`. Events keep their order only with
-//! [`RabbitMqOptions::ordered_batches`] or [`RabbitMqOptions::ordered`].
+//! binding pattern such as `orders.*`. Events with the same key keep their order, because one member of a group
+//! receives at a time.
 //!
 //! The transport opens separate connections for publishing and consuming. A broker that is low on memory or disk
 //! space blocks every connection that publishes, and consumers must keep running to drain its queues. Each
 //! connection reconnects independently when it is lost.
 
-mod admission;
 mod channels;
 mod connection;
 mod consume;
-mod copy_headers;
 mod error;
 mod exchange;
 mod message;
+mod old_queue;
 mod options;
 mod publisher;
+mod queue;
+mod reader;
 mod reconnect;
 mod renewal;
-mod retry_queues;
 mod send;
 mod settle;
+mod status;
+mod successor;
 mod topology;
 mod transport;
 mod writer;

@@ -9,12 +9,7 @@ use relaybus::codec::{CloudEvents, Codec};
 use relaybus::{Error, Result};
 
 use super::connection::{Endpoint, Url};
-use super::retry_queues::Tiers;
 use crate::shared::backoff::{Backoff, Jitter};
-
-/// The default prefetch. `ordered_batches` always uses it, because members with different values would break the order.
-/// If you change it, also change `BATCHES_MARKER` in `topology.rs`.
-const PREFETCH: u16 = 500;
 
 /// The settings of a [`RabbitMqTransport`](super::RabbitMqTransport).
 #[derive(Clone)]
@@ -29,21 +24,15 @@ pub struct RabbitMqOptions {
     pub(super) dead_letter_exchange: Option<String>,
     pub(super) dead_letter_queue: Option<String>,
     pub(super) codec: Arc<dyn Codec>,
-    pub(super) ordered: bool,
-    pub(super) ordered_batches: bool,
     pub(super) is_existing_exchange: bool,
     pub(super) is_existing_queue: bool,
-    pub(super) prefetch: Option<u16>,
+    pub(super) prefetch: u16,
     pub(super) batch_size: usize,
-    pub(super) delivery_limit: Option<u32>,
-    pub(super) store_attempts: u32,
     pub(super) store_backoff: Backoff,
-    pub(super) tiers: Tiers,
-    pub(super) max_age: Duration,
     pub(super) reconnect: bool,
     pub(super) reconnect_backoff: Backoff,
     pub(super) redeclare_interval: Option<Duration>,
-    pub(super) fail_on_connect_error: bool,
+    fail_on_connect_error: Option<bool>,
     pub(super) allow_unroutable: bool,
     pub(super) max_message_size: usize,
     pub(super) startup_timeout: Duration,
@@ -69,8 +58,8 @@ impl RabbitMqOptions {
     /// Uses an exchange that is declared outside relaybus, whatever its type is. The transport never declares it. A
     /// consumer still declares its queues and its [dead-letter exchange](Self::dead_letter_exchange).
     ///
-    /// A missing exchange is treated like an unreachable broker: startup fails, unless
-    /// [`fail_on_connect_error`](Self::fail_on_connect_error) is `false`, which makes the transport wait for it.
+    /// A missing exchange is treated like an unreachable broker: [`fail_on_connect_error`](Self::fail_on_connect_error)
+    /// decides whether startup fails or the transport waits for it.
     pub fn existing_exchange(mut self, exchange: impl Into<String>) -> Self {
         self.exchange = exchange.into();
         self.is_existing_exchange = true;
@@ -98,9 +87,9 @@ impl RabbitMqOptions {
 
     /// Consumes a classic or quorum queue that was declared outside relaybus, whatever its arguments are.
     ///
-    /// The transport neither declares nor binds this queue, so the destinations in `receive_from` have no effect. It
-    /// uses no retry queues: a message that cannot be stored waits in memory. The queue's own arguments decide what
-    /// the broker does with a message that is redelivered too often, and `delivery_limit` has no effect.
+    /// The transport neither declares nor binds this queue, so the destinations in `receive_from` have no effect. Events
+    /// keep their order only if the queue has `x-single-active-consumer`, or if the group has one member. The queue's own
+    /// arguments decide what the broker does with a message that is redelivered too often.
     pub fn existing_queue(mut self, queue: impl Into<String>) -> Self {
         self.is_existing_queue = true;
         self.queue(queue)
@@ -127,39 +116,13 @@ impl RabbitMqOptions {
         self
     }
 
-    /// Sets whether events with the same key keep their order. Enable it on both the sender and the receiver.
-    /// Defaults to `false`.
+    /// Sets the maximum number of unacknowledged messages that the consumer holds. Lower it for large messages.
+    /// Defaults to 500.
     ///
-    /// When ordering is enabled, the sender waits for the broker to confirm each event before it sends the next one
-    /// with the same key. On the receiving side, only one member of the consumer group is active. That member receives
-    /// one message at a time, and a message that cannot be stored blocks the messages after it. You cannot change this
-    /// option for an existing queue.
-    pub fn ordered(mut self, ordered: bool) -> Self {
-        self.ordered = ordered;
-        self
-    }
-
-    /// Like [`ordered`](Self::ordered), but the active member receives and stores messages in batches, which is much
-    /// faster. Defaults to `false`.
-    ///
-    /// The order survives a failover only if all members have the same prefetch, so the prefetch is fixed at 500. The
-    /// queue is marked as batched, and the broker rejects a member that declares it without this option. You cannot
-    /// change this option for an existing queue.
-    ///
-    /// RabbitMQ 4.3 handles its `consumer_timeout` (30 minutes) by passing only the expired messages to a standby,
-    /// which would reorder a batch during a long database outage. With `ordered_batches`, the consumer therefore sets
-    /// `x-consumer-timeout` to about 25 days, which overrides your policies. In exchange, the broker does not replace a
-    /// stuck member that still sends heartbeats. RabbitMQ 4.3 is untested. RabbitMQ 4.2 ignores the argument: its
-    /// timeout requeues all of a consumer's messages, which keeps their order.
-    pub fn ordered_batches(mut self, ordered: bool) -> Self {
-        self.ordered_batches = ordered;
-        self
-    }
-
-    /// Sets the maximum number of unacknowledged messages that the consumer holds. Defaults to 500, or to 1 if the
-    /// `ordered` option is enabled.
+    /// Give all members of a group the same value. A member that takes over with a lower one receives only a part of
+    /// the requeued messages. If it stops before it has stored them, the broker puts that part behind the rest.
     pub fn prefetch(mut self, messages: u16) -> Self {
-        self.prefetch = Some(messages);
+        self.prefetch = messages;
         self
     }
 
@@ -169,32 +132,8 @@ impl RabbitMqOptions {
         self
     }
 
-    /// Sets how many times the broker redelivers a message whose consumer crashed or disconnected without
-    /// acknowledging it. After that, the broker dead-letters the message. Defaults to 10, or to 100 with
-    /// `ordered_batches`. You cannot change this option for an existing queue.
-    ///
-    /// In an ordered group, a node's shutdown can count once per standby. If the limit is below 100, the transport
-    /// therefore limits how many members subscribe at a time. It allows a third of the limit, which is three members
-    /// for a limit of 10, and it allows two members if the limit is 2 to 5. The other members wait until a subscriber
-    /// leaves. If all subscribers are lost at once, a waiting member needs a few more seconds to take over than a
-    /// standby would.
-    ///
-    /// With a limit of 100 or more, or with an `existing_queue`, every member subscribes. Keep the number of members
-    /// below the queue's delivery limit yourself.
-    pub fn delivery_limit(mut self, returns: u32) -> Self {
-        self.delivery_limit = Some(returns);
-        self
-    }
-
-    /// Sets how many times the consumer tries to store a batch in the inbox before it schedules the messages for
-    /// redelivery. Defaults to 3.
-    pub fn store_attempts(mut self, attempts: u32) -> Self {
-        self.store_attempts = attempts;
-        self
-    }
-
     /// Sets the initial and maximum delay between attempts to store a batch. By default, it doubles after each
-    /// attempt. Defaults to 200 ms and 5 s.
+    /// attempt. The consumer holds the batch until it is stored. Defaults to 200 ms and 5 s.
     pub fn store_backoff(mut self, initial: Duration, max: Duration) -> Self {
         (self.store_backoff.next, self.store_backoff.max) = (initial, max);
         self
@@ -209,35 +148,6 @@ impl RabbitMqOptions {
     /// Sets the jitter of the [`store_backoff`](Self::store_backoff). Defaults to [`Jitter::Equal`].
     pub fn store_jitter(mut self, jitter: Jitter) -> Self {
         self.store_backoff.jitter = jitter;
-        self
-    }
-
-    /// Sets the initial and maximum delay between redeliveries of a received message that could not be stored in the
-    /// database. By default, it doubles each time. Without `ordered` or `ordered_batches`, messages wait in retry queues on
-    /// the broker, with one queue for each delay. Defaults to 2 s and 5 min.
-    pub fn redelivery_backoff(mut self, initial: Duration, max: Duration) -> Self {
-        (self.tiers.0.next, self.tiers.0.max) = (initial, max);
-        self
-    }
-
-    /// Sets the factor by which the [`redelivery_backoff`](Self::redelivery_backoff) grows. A smaller factor needs
-    /// more retry queues, of which there can be 40. Defaults to 2.
-    pub fn redelivery_factor(mut self, factor: f64) -> Self {
-        self.tiers.0.factor = factor;
-        self
-    }
-
-    /// Sets the jitter of the [`redelivery_backoff`](Self::redelivery_backoff). The result is rounded to the delay of
-    /// a retry queue. Defaults to [`Jitter::Equal`].
-    pub fn redelivery_jitter(mut self, jitter: Jitter) -> Self {
-        self.tiers.0.jitter = jitter;
-        self
-    }
-
-    /// Sets how long the transport keeps retrying a message that cannot be stored before it dead-letters the
-    /// message. Defaults to 1 h.
-    pub fn redelivery_max_age(mut self, age: Duration) -> Self {
-        self.max_age = age;
         self
     }
 
@@ -272,6 +182,9 @@ impl RabbitMqOptions {
     /// without notifying consumers, so redeclaring is how the consumer restores them. Defaults to 30 s, and to 1 s for
     /// the bindings to an [`existing_exchange`](Self::existing_exchange).
     ///
+    /// A sender that has found its exchange missing waits one and a half intervals after the exchange is back, so that
+    /// every running group has bound its queue. Give senders the longest interval of their receivers.
+    ///
     /// Rebinding costs the broker a replicated write per worker and pattern. Raise `redeclare_interval` if you have
     /// many of them, or if the exchange is never deleted.
     pub fn redeclare_interval(mut self, interval: Duration) -> Self {
@@ -281,9 +194,10 @@ impl RabbitMqOptions {
 
     /// Sets whether startup fails when the broker is unreachable. If `false`, the transport starts anyway and keeps
     /// trying to connect. Startup always fails if the broker rejects the credentials or a declaration. Defaults to
-    /// `true`.
+    /// `true` if a [`group`](Self::group) or a queue is set, or if [`reconnect`](Self::reconnect) is disabled. Otherwise
+    /// the transport only sends, and its events can wait in the outbox.
     pub fn fail_on_connect_error(mut self, fail: bool) -> Self {
-        self.fail_on_connect_error = fail;
+        self.fail_on_connect_error = Some(fail);
         self
     }
 
@@ -361,24 +275,15 @@ impl RabbitMqOptions {
             dead_letter_exchange: None,
             dead_letter_queue: None,
             codec: Arc::new(CloudEvents::Binary),
-            ordered: false,
-            ordered_batches: false,
             is_existing_exchange: false,
             is_existing_queue: false,
-            prefetch: None,
+            prefetch: 500,
             batch_size: 250,
-            delivery_limit: None,
-            store_attempts: 3,
             store_backoff: Backoff::new(Duration::from_millis(200), Duration::from_secs(5)),
-            tiers: Tiers(Backoff::new(
-                Duration::from_secs(2),
-                Duration::from_secs(300),
-            )),
-            max_age: Duration::from_secs(3600),
             reconnect: true,
             reconnect_backoff: Backoff::new(Duration::from_millis(500), Duration::from_secs(30)),
             redeclare_interval: None,
-            fail_on_connect_error: true,
+            fail_on_connect_error: None,
             allow_unroutable: false,
             max_message_size: 16 << 20,
             startup_timeout: Duration::from_secs(30),
@@ -387,13 +292,14 @@ impl RabbitMqOptions {
         }
     }
 
-    pub(super) fn keeps_order(&self) -> bool {
-        self.ordered || self.ordered_batches
+    pub(super) fn queue_name(&self) -> Option<String> {
+        let of_group = |group| format!("{}.{group}", self.queue_prefix);
+        self.queue.clone().or(self.group.as_ref().map(of_group))
     }
 
-    /// Whether the transport can replace a connection whose token has expired.
-    pub(super) fn renews_tokens(&self) -> bool {
-        self.reconnect && matches!(self.endpoint.url, Url::Asked(_))
+    pub(super) fn fails_on_connect_error(&self) -> bool {
+        self.fail_on_connect_error
+            .unwrap_or(self.queue_name().is_some() || !self.reconnect)
     }
 
     pub(super) fn redeclare_every(&self) -> Duration {
@@ -402,35 +308,30 @@ impl RabbitMqOptions {
 
     /// How often the consumer renews its queue's bindings to an `existing_exchange`. `None` if it has no such bindings.
     pub(super) fn rebind_every(&self) -> Option<Duration> {
-        (self.is_existing_exchange && !self.is_existing_queue)
-            .then(|| self.redeclare_interval.unwrap_or(Duration::from_secs(1)))
+        (self.is_existing_exchange && !self.is_existing_queue).then(|| self.bind_interval())
     }
 
-    pub(super) fn prefetch_count(&self) -> u16 {
-        let takes_one: bool = self.ordered && !self.ordered_batches;
-        self.prefetch
-            .unwrap_or(if takes_one { 1 } else { PREFETCH })
+    /// How long the running groups need to bind their queues to an exchange that has been recreated.
+    pub(super) fn rebind_time(&self) -> Duration {
+        self.bind_interval().saturating_mul(3) / 2
     }
 
-    /// Returns the queue's delivery limit. The default is higher with `ordered_batches`, where each disconnect counts
-    /// as a redelivery of every prefetched message.
-    pub(super) fn returns_allowed(&self) -> u32 {
-        self.delivery_limit
-            .unwrap_or(if self.ordered_batches { 100 } else { 10 })
+    fn bind_interval(&self) -> Duration {
+        match self.redeclare_interval {
+            None if self.is_existing_exchange => Duration::from_secs(1),
+            _ => self.redeclare_every(),
+        }
     }
 
     pub(super) fn check(&self) -> Result<()> {
         self.endpoint.check()?;
         self.store_backoff.check("store_backoff")?;
         self.reconnect_backoff.check("reconnect_backoff")?;
-        self.tiers.check()?;
         let nothings = [
             ("name", self.name.is_empty()),
             ("group", self.group.as_deref() == Some("")),
-            ("prefetch", self.prefetch == Some(0)),
+            ("prefetch", self.prefetch == 0),
             ("batch_size", self.batch_size == 0),
-            ("delivery_limit", self.delivery_limit == Some(0)),
-            ("store_attempts", self.store_attempts == 0),
             ("max_message_size", self.max_message_size == 0),
             ("redeclare_interval", self.redeclare_every().is_zero()),
             ("startup_timeout", self.startup_timeout.is_zero()),
@@ -441,17 +342,7 @@ impl RabbitMqOptions {
                 "`{option}` of the RabbitMQ transport is zero or empty: set a value, or omit the option to use its default"
             )));
         }
-        if self.ordered_batches && (self.prefetch.is_some() || self.is_existing_queue) {
-            return Err(Error::configuration(
-                "`ordered_batches` keeps the order only if all members have the same prefetch, which it ensures with a queue of its own: remove the options `prefetch` and `existing_queue`",
-            ));
-        }
-        if self.ordered && self.prefetch > Some(1) {
-            return Err(Error::configuration(
-                "`ordered` requires a `prefetch` of 1, because the broker may redeliver several messages in a different order: remove the `prefetch` option, and use `ordered_batches` for more throughput",
-            ));
-        }
-        if !self.reconnect && !self.fail_on_connect_error {
+        if !self.reconnect && !self.fails_on_connect_error() {
             return Err(Error::configuration(
                 "`reconnect` and `fail_on_connect_error` are both disabled, so the service could start and never connect: enable at least one of them",
             ));
@@ -468,7 +359,6 @@ impl fmt::Debug for RabbitMqOptions {
             .field("exchange", &self.exchange)
             .field("group", &self.group)
             .field("queue", &self.queue)
-            .field("ordered", &self.keeps_order())
             .finish_non_exhaustive()
     }
 }

@@ -1,4 +1,4 @@
-//! The connection that publishes events, and copies of received messages for the retry and dead-letter queues. It has
+//! The connection that publishes events, and copies of received messages for the dead-letter queue. It has
 //! one writer task for each exchange and routing key.
 
 use std::collections::HashMap;
@@ -15,17 +15,17 @@ use tokio_util::sync::CancellationToken;
 
 use super::channels::Channels;
 use super::connection::Link;
-use super::error::{is_token_expired, token_expired, unavailable};
+use super::error::unavailable;
 use super::exchange::Exchange;
 use super::message::Outgoing;
 use super::options::RabbitMqOptions;
+use super::queue::name;
 use super::reconnect::Duty;
-use super::topology::name;
-use super::writer::{Address, Answer, Run, Writer};
+use super::writer::{Address, Answer, Request, Writer};
 use crate::shared::background::{lock, pause, spawn};
 
-/// The number of runs that a writer can queue. Further sends wait for space.
-const WAITING_RUNS: usize = 1024;
+/// The number of messages that a writer can queue. Further sends wait for space.
+const MAX_WAITING: usize = 1024;
 /// At this number of writers, starting a new one evicts another.
 const MAX_WRITERS: usize = 100;
 
@@ -36,7 +36,7 @@ pub(super) struct Publishing {
     /// The current publisher, or the reason why there is none.
     current: Mutex<Result<Arc<Publisher>, String>>,
     /// The error for an `existing_exchange` that this connection has not found yet. The connection stays open
-    /// meanwhile, because the consumer needs it for dead letters and retries.
+    /// meanwhile, because the consumer needs it for dead letters.
     missing_exchange: Mutex<Option<String>>,
     has_connected: AtomicBool,
 }
@@ -65,12 +65,6 @@ impl Publishing {
         missing.map_or(Ok(publisher), |why| Err(unavailable(why)))
     }
 
-    /// Whether a send failed with `error` only because its connection is being replaced to get a new token.
-    pub(super) fn awaits_token(&self, error: &Error) -> bool {
-        self.options.renews_tokens()
-            && (is_token_expired(error) || self.current().is_err_and(|why| is_token_expired(&why)))
-    }
-
     async fn wait_for_exchange(&self, publisher: &Publisher) {
         let mut backoff = self.options.reconnect_backoff;
         while let Err(error) = self.for_events() {
@@ -78,7 +72,7 @@ impl Publishing {
             tracing::warn!(transport = self.options.name, error = %Escaped(&error), ?wait, "cannot send events to RabbitMQ: retrying");
             pause(wait).await;
             let _reserved = publisher.channels.reserve().await;
-            let found = self.exchange.ensure(&publisher.link, "").await;
+            let found = self.exchange.ensure(&publisher.link).await;
             *lock(&self.missing_exchange) = found.err().map(|error| error.to_string());
         }
     }
@@ -88,23 +82,18 @@ impl Duty for Publishing {
     const ROLE: &'static str = "publisher";
     type Session = Owned;
 
-    async fn prepare(&self, link: Link) -> Result<Owned> {
+    async fn prepare(&self, link: &Arc<Link>) -> Result<Owned> {
         let fails_start: bool =
-            self.options.fail_on_connect_error && !self.has_connected.load(Relaxed);
-        let advice = if fails_start {
-            "; with `fail_on_connect_error(false)`, this service can start first"
-        } else {
-            ""
-        };
+            self.options.fails_on_connect_error() && !self.has_connected.load(Relaxed);
         let may_wait: bool = self.exchange.is_foreign() && !fails_start;
-        let missing: Option<String> = match self.exchange.ensure(&link, advice).await {
+        let missing: Option<String> = match self.exchange.ensure(link).await {
             Ok(()) => None,
             Err(error @ Error::Transport { .. }) if may_wait && link.is_up() => {
                 Some(error.to_string())
             }
             Err(error) => {
                 // Close the connection gracefully, because lapin logs several errors if it is dropped.
-                link.close(None).await;
+                link.close().await;
                 return Err(error);
             }
         };
@@ -112,9 +101,9 @@ impl Duty for Publishing {
         self.has_connected.store(true, Relaxed);
         let publisher = Arc::new(Publisher {
             channels: Arc::new(Channels::new(link.channel_max())),
-            link: Arc::new(link),
+            link: link.clone(),
             exchange: self.exchange.clone(),
-            patience: self.options.publish_timeout,
+            options: self.options.clone(),
             writers: Mutex::default(),
             alone: tokio::sync::Mutex::default(),
             ended: CancellationToken::new(),
@@ -123,17 +112,12 @@ impl Duty for Publishing {
         Ok(Owned(publisher))
     }
 
-    async fn serve(&self, session: Owned) -> Result<()> {
+    async fn serve(&self, link: &Link, session: Owned) -> Result<()> {
         let waiting = self
             .wait_for_exchange(&session.0)
             .then(|()| std::future::pending());
         tokio::select! {
-            error = session.0.link.lost(&self.options.name) => Err(error),
-            () = session.0.link.token_expiry(), if self.options.renews_tokens() => {
-                self.went_down(&token_expired());
-                session.0.link.close(None).await;
-                Err(token_expired())
-            }
+            error = link.lost(&self.options.name) => Err(error),
             never = waiting => never,
         }
     }
@@ -157,25 +141,17 @@ impl Drop for Owned {
 pub(super) struct Publisher {
     pub(super) link: Arc<Link>,
     channels: Arc<Channels>,
-    exchange: Exchange,
-    patience: Duration,
-    writers: Mutex<HashMap<Address, mpsc::Sender<Run>>>,
+    pub(super) exchange: Exchange,
+    pub(super) options: Arc<RabbitMqOptions>,
+    writers: Mutex<HashMap<Address, mpsc::Sender<Request>>>,
     /// The idle writer task that `send_alone` reuses. It has no unconfirmed message.
-    alone: tokio::sync::Mutex<Option<(Address, mpsc::Sender<Run>)>>,
+    alone: tokio::sync::Mutex<Option<(Address, mpsc::Sender<Request>)>>,
     ended: CancellationToken,
 }
 
 impl Publisher {
-    /// Queues messages in order, and returns a future for the result of each.
-    pub(super) async fn queue(
-        &self,
-        to: &Address,
-        messages: Vec<Outgoing>,
-    ) -> Vec<impl Future<Output = Answer> + use<>> {
-        let (run, answers): (Run, Vec<_>) = messages.into_iter().map(awaited).unzip();
-        // A stopped writer drops the run, so its messages resolve to `Answer::Missing`.
-        let _ = self.writer(to).send(run).await;
-        answers
+    pub(super) async fn send(&self, to: &Address, message: Outgoing) -> Answer {
+        submit(&self.writer(to), message).await
     }
 
     /// Sends a message on an otherwise idle channel, so that a channel error must concern this message.
@@ -185,20 +161,18 @@ impl Publisher {
         // channel.
         let fitting = idle.take().filter(|(address, _)| address == to);
         let (address, writer) = fitting.unwrap_or_else(|| (to.clone(), self.start_writer(to)));
-        let (message, answer) = awaited(message);
-        let _ = writer.send(vec![message]).await;
-        let answer = answer.await;
+        let answer = submit(&writer, message).await;
         *idle = Some((address, writer));
         answer
     }
 
-    fn writer(&self, to: &Address) -> mpsc::Sender<Run> {
+    fn writer(&self, to: &Address) -> mpsc::Sender<Request> {
         let mut writers = lock(&self.writers);
         if let Some(writer) = writers.get(to) {
             return writer.clone();
         }
         if writers.len() >= MAX_WRITERS {
-            // The evicted writer still finishes its queued runs.
+            // The evicted writer still finishes its queued messages.
             writers.extract_if(|_, _| true).next();
         }
         let writer = self.start_writer(to);
@@ -206,31 +180,27 @@ impl Publisher {
         writer
     }
 
-    fn start_writer(&self, to: &Address) -> mpsc::Sender<Run> {
-        let (sender, runs) = mpsc::channel(WAITING_RUNS);
+    fn start_writer(&self, to: &Address) -> mpsc::Sender<Request> {
+        let (sender, requests) = mpsc::channel(MAX_WAITING);
         let writer = Writer {
             link: self.link.clone(),
             channels: self.channels.clone(),
             address: to.clone(),
             exchange: (to.exchange == self.exchange.name).then(|| self.exchange.clone()),
-            patience: self.patience,
+            options: self.options.clone(),
         };
         spawn(
             self.ended
                 .clone()
-                .run_until_cancelled_owned(writer.work(runs)),
+                .run_until_cancelled_owned(writer.work(requests)),
         );
         sender
     }
 }
 
-fn awaited(
-    message: Outgoing,
-) -> (
-    (Outgoing, oneshot::Sender<Answer>),
-    impl Future<Output = Answer>,
-) {
+async fn submit(writer: &mpsc::Sender<Request>, message: Outgoing) -> Answer {
     let (answer, answered) = oneshot::channel();
-    let answered = answered.map(|answer| answer.unwrap_or(Answer::Missing));
-    ((message, answer), answered)
+    // A stopped writer drops the request.
+    let _ = writer.send((message, answer)).await;
+    answered.await.unwrap_or(Answer::Missing)
 }

@@ -1,54 +1,52 @@
-//! The exchanges, queues and bindings that the transport declares. It alters and removes none.
+//! The exchanges, queues and bindings that the transport declares.
 
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering::Relaxed};
 
-use lapin::options::QueueDeclareOptions;
 use lapin::types::{AMQPValue, FieldTable, ShortString};
-use lapin::{Channel, ExchangeKind, Queue};
+use lapin::{Channel, ExchangeKind};
 use relaybus::__private::Escaped;
 use relaybus::{Error, Result};
 
 use super::connection::Link;
 use super::error::{
-    ACCESS_REFUSED, NOT_FOUND, PRECONDITION_FAILED, cannot, is_backend_failure, is_queue_down,
-    reply_code,
+    ACCESS_REFUSED, PRECONDITION_FAILED, cannot, is_missing, is_queue_down, reply_code,
 };
 use super::exchange::Exchange;
-use super::message::{short, text};
+use super::message::text;
 use super::options::RabbitMqOptions;
+use super::queue::{ensure_queue, find_queue, name};
+use super::successor::{Stage, Successor};
 use crate::shared::background::lock;
 
-/// A queue argument that only `ordered_batches` sets, so that the broker rejects members in another mode. It is an
-/// unreachable size limit, because the broker does not compare custom arguments.
-const BATCHES_MARKER: (&str, i64) = ("x-max-length-bytes", (1 << 53) - 1);
+/// About 25 days, so that the broker does not requeue a batch during a database outage. The broker sets an Erlang timer
+/// from this value without checking its range. RabbitMQ 4.2 reads it from the queue, and 4.3 also from the consumer.
+pub(super) const CONSUMER_TIMEOUT: (&str, i64) = ("x-consumer-timeout", i32::MAX as i64);
 
 /// The exchanges and queues of one subscription.
-#[derive(Clone)]
 pub(super) struct Topology {
     exchange: Exchange,
+    patterns: Vec<ShortString>,
+    /// The queue that the options name. It is also the routing key of the group's dead letters.
     pub(super) queue: ShortString,
+    pub(super) successor: Successor,
     /// `None` for a queue that is declared and bound outside relaybus.
     arguments: Option<FieldTable>,
-    /// Whether the broker has confirmed that the queue has these arguments. Clones share it.
-    is_verified: Arc<AtomicBool>,
+    /// Whether the broker has confirmed that the queue has these arguments, and so dead-letters a rejected message.
+    pub(super) is_verified: AtomicBool,
     pub(super) dead_exchange: Exchange,
     dead_queue: ShortString,
-    /// The length of the dead-letter queue at the last check. Clones share it.
-    dead_letters: Arc<AtomicU32>,
-    /// Each retry queue's delay in milliseconds, and its name.
-    retry_queues: Vec<(u64, ShortString)>,
+    /// The length of the dead-letter queue at the last check.
+    dead_letters: AtomicU32,
 }
 
 impl Topology {
     /// None when the options name no queue.
-    pub(super) fn of(options: &RabbitMqOptions, exchange: Exchange) -> Result<Option<Self>> {
-        let of_group = |group| format!("{}.{group}", options.queue_prefix);
-        let Some(queue) = options
-            .queue
-            .clone()
-            .or(options.group.as_ref().map(of_group))
-        else {
+    pub(super) fn of(
+        options: &RabbitMqOptions,
+        exchange: &Exchange,
+        patterns: Vec<ShortString>,
+    ) -> Result<Option<Self>> {
+        let Some(queue) = options.queue_name() else {
             return Ok(None);
         };
         let queue = name(&queue)?;
@@ -61,119 +59,128 @@ impl Topology {
                 "dead letters from `{queue}` would be routed back to the same queue: configure a separate dead-letter exchange and queue"
             )));
         }
-        let mut arguments = passing_on(dead_exchange.as_str(), &queue);
-        let limit = AMQPValue::LongLongInt(options.returns_allowed().into());
-        arguments.insert("x-delivery-limit".into(), limit);
-        let mut retry_queues = Vec::new();
-        if options.ordered_batches {
-            arguments.insert(
-                BATCHES_MARKER.0.into(),
-                AMQPValue::LongLongInt(BATCHES_MARKER.1),
-            );
-        }
-        if options.keeps_order() {
-            arguments.insert("x-single-active-consumer".into(), AMQPValue::Boolean(true));
-        } else if !options.is_existing_queue {
-            for delay in options.tiers.all() {
-                retry_queues.push((delay, name(&format!("{queue}.retry.{delay}"))?));
-            }
-        }
         Ok(Some(Self {
-            exchange,
+            exchange: exchange.clone(),
+            patterns,
+            successor: Successor::of(&queue)?,
+            arguments: (!options.is_existing_queue).then(|| arguments(&dead_exchange, &queue)),
             queue,
-            arguments: (!options.is_existing_queue).then_some(arguments),
-            is_verified: Arc::default(),
+            is_verified: AtomicBool::new(false),
             dead_exchange: Exchange::new(dead_exchange, Some(ExchangeKind::Direct)),
             dead_queue,
-            dead_letters: Arc::default(),
-            retry_queues,
+            dead_letters: AtomicU32::new(0),
         }))
     }
 
-    /// Returns `None` if this mode has no retry queues.
-    pub(super) fn retry_queue(&self, delay: u64) -> Option<&ShortString> {
-        let tier = self.retry_queues.iter().find(|(tier, _)| *tier == delay);
-        tier.map(|(_, queue)| queue)
-    }
-
-    /// Whether it is certain that the broker moves a rejected message to the dead-letter queue instead of dropping it.
-    pub(super) fn dead_letters_rejected_messages(&self) -> bool {
-        self.is_verified.load(Relaxed)
+    /// The queue that the group binds and subscribes to.
+    pub(super) fn current_queue(&self) -> &ShortString {
+        if self.successor.stage() >= Stage::Waiting {
+            &self.successor.name
+        } else {
+            &self.queue
+        }
     }
 
     /// Declares the topology, and returns a new channel. The bindings come last, so that all queues exist before a
     /// message arrives. Binding to an `existing_exchange` is left to the caller, because that exchange may be missing.
-    pub(super) async fn declare(&self, link: &Link, patterns: &[ShortString]) -> Result<Channel> {
-        if self.arguments.is_some() && !self.exchange.is_foreign() {
-            self.exchange.ensure(link, "").await?;
+    pub(super) async fn declare(&self, link: &Link) -> Result<Channel> {
+        let is_bound_here: bool = self.arguments.is_some() && !self.exchange.is_foreign();
+        if is_bound_here {
+            self.exchange.ensure(link).await?;
         }
         let (queue, dead): (&ShortString, &str) = (&self.queue, self.dead_exchange.name.as_str());
-        let channel: Channel = self.declare_all(link, patterns).await.map_err(|error| {
-            match reply_code(&error) {
-                Some(NOT_FOUND) if self.arguments.is_none() && !is_queue_down(&error) => Error::configuration(format!(
-                    "the queue `{queue}` does not exist ({error}): create it, or use `queue` instead of `existing_queue`"
-                )),
-                Some(PRECONDITION_FAILED) if error.to_string().contains(BATCHES_MARKER.0) => Error::configuration(format!(
-                    "the queue `{queue}` was declared with another setting of `ordered_batches` ({error}): all members of a group need the same setting; to change it, use a new `group`"
-                )),
-                Some(ACCESS_REFUSED) if dead.starts_with("amq.") && dead.ends_with(".dead") => Error::configuration(format!(
+        let explain = |error: lapin::Error| match reply_code(&error) {
+            _ if self.arguments.is_none() && is_missing(&error) => Error::configuration(format!(
+                "the queue `{queue}` does not exist ({error}): create it, or use `queue` instead of `existing_queue`"
+            )),
+            Some(ACCESS_REFUSED) if dead.starts_with("amq.") && dead.ends_with(".dead") => {
+                Error::configuration(format!(
                     "cannot declare the dead-letter exchange `{dead}`, because RabbitMQ reserves names that start with `amq.`: set `dead_letter_exchange` to another name"
-                )),
-                _ => cannot(&format!("declare the queue `{queue}`"), &error),
+                ))
             }
-        })?;
-        let has_batches: bool = self
-            .arguments
-            .as_ref()
-            .is_some_and(|own| own.contains_key(BATCHES_MARKER.0));
-        if has_batches && !self.is_verified.load(Relaxed) {
-            return Err(Error::configuration(format!(
-                "cannot check that the queue `{queue}` was declared for `ordered_batches`: grant this user the `configure` permission on it"
-            )));
-        }
-        Ok(channel)
-    }
-
-    async fn declare_all(&self, link: &Link, patterns: &[ShortString]) -> lapin::Result<Channel> {
-        let mut channel = self.dead_exchange.channel(link).await?;
-        // If RabbitMQ crashes within about a second of creating a quorum queue, it loses the newest queue and its
-        // messages. So declare the least valuable queue last: a retry queue that is still empty, or else the
-        // dead-letter queue.
-        let is_dead_queue_last: bool = self.arguments.is_some() && self.retry_queues.len() < 2;
-        if !is_dead_queue_last {
-            self.declare_dead_queue(link, &mut channel).await?;
-        }
-        let Some(arguments) = &self.arguments else {
-            find_queue(&channel, &self.queue).await?;
-            return Ok(channel);
+            _ => cannot(&format!("declare the queue `{queue}`"), &error),
         };
-        let is_verified: bool =
-            ensure_queue(link, &mut channel, &self.queue, arguments.clone()).await?;
-        self.is_verified.store(is_verified, Relaxed);
-        for (delay, queue) in &self.retry_queues {
-            let mut arguments = passing_on("", &self.queue);
-            arguments.insert(
-                "x-message-ttl".into(),
-                AMQPValue::LongLongInt(delay.cast_signed()),
-            );
-            ensure_queue(link, &mut channel, queue, arguments).await?;
+        let mut channel: Channel = self.dead_exchange.channel(link).await.map_err(explain)?;
+        match &self.arguments {
+            Some(arguments) => self.declare_queue(link, &mut channel, arguments).await?,
+            None => drop(find_queue(&channel, queue).await.map_err(explain)?),
         }
-        if is_dead_queue_last {
-            self.declare_dead_queue(link, &mut channel).await?;
-        }
-        if !self.exchange.is_foreign() {
-            self.bind(&channel, patterns).await?;
+        // If RabbitMQ crashes within about a second of creating a quorum queue, it loses the newest queue and its
+        // messages. So the dead-letter queue comes last.
+        self.declare_dead_queue(link, &mut channel)
+            .await
+            .map_err(explain)?;
+        if is_bound_here {
+            self.bind(&channel).await.map_err(explain)?;
         }
         Ok(channel)
     }
 
-    pub(super) async fn bind(
+    /// Declares `<queue>`, or its successor if the group has one or needs one.
+    async fn declare_queue(
         &self,
-        channel: &Channel,
-        patterns: &[ShortString],
-    ) -> lapin::Result<()> {
-        for pattern in patterns {
-            self.exchange.bind(channel, &self.queue, pattern).await?;
+        link: &Link,
+        channel: &mut Channel,
+        arguments: &FieldTable,
+    ) -> Result<()> {
+        let (queue, successor) = (&self.queue, &self.successor);
+        let explain = |error: lapin::Error| cannot(&format!("declare the queue `{queue}`"), &error);
+        let is_first: bool = successor.stage() == Stage::Unknown;
+        if successor.stage() == Stage::InPlace
+            || is_first && !successor.exists(link).await.map_err(explain)?
+        {
+            match ensure_queue(link, channel, queue, arguments.clone()).await {
+                Err(error) if is_of_another_mode(&error) => {}
+                Ok(false) if is_first => {
+                    return Err(Error::configuration(format!(
+                        "cannot check that the queue `{queue}` keeps its messages in order: grant this user the `configure` permission on it, or consume it as it is with `existing_queue`"
+                    )));
+                }
+                declared => {
+                    self.is_verified.store(declared.map_err(explain)?, Relaxed);
+                    successor.advance(Stage::InPlace);
+                    return Ok(());
+                }
+            }
+        }
+        let declaring = async {
+            *channel = link.channel().await?;
+            let is_verified =
+                ensure_queue(link, channel, &successor.name, arguments.clone()).await?;
+            self.is_verified.store(is_verified, Relaxed);
+            successor.mark(link).await?;
+            if successor.stage() < Stage::Waiting {
+                successor.survey(&link.channel().await?).await?;
+            }
+            Ok(())
+        };
+        declaring.await.map_err(|error: lapin::Error| {
+            let new = &successor.name;
+            match reply_code(&error) {
+                Some(ACCESS_REFUSED) => Error::configuration(format!(
+                    "the queue `{queue}` was declared by an earlier release, and the group cannot move to `{new}` ({error}): grant this user all three permissions on `{new}` and `{new}.lock`"
+                )),
+                _ => cannot(&format!("declare the queue `{new}`"), &error),
+            }
+        })
+    }
+
+    pub(super) async fn bind(&self, channel: &Channel) -> lapin::Result<()> {
+        if self.successor.stage() != Stage::Waiting {
+            let queue: &ShortString = self.current_queue();
+            for pattern in &self.patterns {
+                self.exchange.bind(channel, queue, pattern).await?;
+            }
+        }
+        Ok(())
+    }
+
+    pub(super) async fn unbind_old_queue(&self, channel: &Channel) -> lapin::Result<()> {
+        for pattern in &self.patterns {
+            let (queue, exchange) = (self.queue.clone(), self.exchange.name.clone());
+            channel
+                .queue_unbind(queue, exchange, pattern.clone(), FieldTable::default())
+                .await?;
         }
         Ok(())
     }
@@ -188,7 +195,7 @@ impl Topology {
                 tracing::warn!(
                     queue,
                     messages,
-                    "the dead-letter queue has unhandled messages: inspect and replay them; RabbitMQ itself moved those with an `x-death` header, usually at the `delivery_limit`"
+                    "the dead-letter queue has unhandled messages: inspect and replay them; RabbitMQ itself moved those with an `x-death` header, usually at the delivery limit"
                 );
             }
             Ok(_) => {}
@@ -221,76 +228,27 @@ impl Topology {
     }
 }
 
-/// The name of an exchange or a queue, or a pattern, from the user's settings.
-pub(super) fn name(name: &str) -> Result<ShortString> {
-    let fitting = short("a name", name).ok().filter(|name| !name.is_empty());
-    fitting.ok_or_else(|| {
-        Error::configuration(format!(
-            "`{name}` is not a valid AMQP name: use 1 to 255 bytes without NUL characters"
-        ))
-    })
-}
-
-/// Returns the queue arguments for at-least-once dead-lettering of expired and rejected messages.
-fn passing_on(exchange: &str, routing_key: &ShortString) -> FieldTable {
+/// The arguments of a group's queue. Those that RabbitMQ 4.2 compares equal those of `ordered_batches` in earlier
+/// releases, whose queues therefore stay in use.
+fn arguments(dead_exchange: &ShortString, dead_key: &ShortString) -> FieldTable {
     let mut arguments = FieldTable::default();
     arguments
-        .insert("x-dead-letter-exchange".into(), text(exchange))
-        .insert(
-            "x-dead-letter-routing-key".into(),
-            text(routing_key.as_str()),
-        )
+        .insert("x-dead-letter-exchange".into(), text(dead_exchange.as_str()))
+        .insert("x-dead-letter-routing-key".into(), text(dead_key.as_str()))
         .insert("x-dead-letter-strategy".into(), text("at-least-once"))
-        .insert("x-overflow".into(), text("reject-publish"));
+        .insert("x-overflow".into(), text("reject-publish"))
+        .insert("x-delivery-limit".into(), AMQPValue::LongLongInt(100))
+        .insert("x-single-active-consumer".into(), AMQPValue::Boolean(true))
+        .insert(CONSUMER_TIMEOUT.0.into(), CONSUMER_TIMEOUT.1.into())
+        // No queue reaches this size. It makes the broker reject members of the earlier releases' other modes.
+        .insert("x-max-length-bytes".into(), AMQPValue::LongLongInt((1 << 53) - 1));
     arguments
 }
 
-/// Declares a queue, or finds it if the user may not declare it. Returns whether the broker has checked the arguments.
-/// A rejection closes `channel`, which is then replaced.
-pub(super) async fn ensure_queue(
-    link: &Link,
-    channel: &mut Channel,
-    queue: &ShortString,
-    mut arguments: FieldTable,
-) -> lapin::Result<bool> {
-    // Repeat a rejected declaration only if the queue is now missing, because lapin and the broker log each rejection
-    // as an error.
-    if lock(&link.undeclarable).contains(queue) {
-        if find_queue(channel, queue).await.is_ok() {
-            return Ok(false);
-        }
-        *channel = link.channel().await?;
-    }
-    arguments.insert("x-queue-type".into(), text("quorum"));
-    let options = QueueDeclareOptions {
-        durable: true,
-        ..Default::default()
-    };
-    match channel
-        .queue_declare(queue.clone(), options, arguments)
-        .await
-    {
-        Err(refusal) if reply_code(&refusal) == Some(ACCESS_REFUSED) => {
-            if !is_backend_failure(&refusal) {
-                lock(&link.undeclarable).insert(queue.clone());
-            }
-            *channel = link.channel().await?;
-            match find_queue(channel, queue).await {
-                Ok(_) => Ok(false),
-                Err(error) if is_queue_down(&error) => Err(error),
-                Err(_) => Err(refusal),
-            }
-        }
-        declared => declared.map(|_| true),
-    }
-}
-
-pub(super) async fn find_queue(channel: &Channel, queue: &ShortString) -> lapin::Result<Queue> {
-    let options = QueueDeclareOptions {
-        passive: true,
-        ..Default::default()
-    };
-    channel
-        .queue_declare(queue.clone(), options, FieldTable::default())
-        .await
+/// Whether the broker rejected a declaration because the queue has the arguments of an earlier release's other modes.
+/// The error names the first difference, and another framework's queue already differs in its dead-letter exchange.
+fn is_of_another_mode(error: &lapin::Error) -> bool {
+    let text: String = error.to_string();
+    let differs = |argument: &str| text.contains(&format!("inequivalent arg '{argument}'"));
+    differs("x-max-length-bytes") || differs("x-delivery-limit") || differs(CONSUMER_TIMEOUT.0)
 }

@@ -1,27 +1,27 @@
 //! Implements `Transport` for RabbitMQ: startup, readiness and shutdown.
 
 use std::fmt;
-use std::sync::atomic::AtomicBool;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use futures_util::FutureExt;
-use futures_util::future::BoxFuture;
+use futures_util::future::{BoxFuture, join};
 use relaybus::transport::{ApplyWireTypes, Inbox, SendRequest, Transport, WireType};
 use relaybus::{BoxError, Error, Result};
-use tokio::sync::{Notify, OnceCell, OwnedRwLockReadGuard, RwLock};
+use tokio::sync::{OnceCell, OwnedRwLockReadGuard, RwLock};
 use tokio_util::sync::CancellationToken;
 
 use super::connection::Url;
-use super::consume::{Consuming, Status};
+use super::consume::Consuming;
 use super::error::unavailable;
-use super::message::short;
+use super::old_queue::OldQueue;
 use super::options::RabbitMqOptions;
 use super::publisher::Publishing;
-use super::reconnect;
-use super::send::Sending;
+use super::queue::name;
+use super::reconnect::Keeper;
+use super::send::send;
 use super::settle::Settler;
-use super::topology::{Topology, name};
-use super::writer::Address;
+use super::status::{Part, Status};
+use super::topology::Topology;
 use crate::shared::background::{spawn, within};
 use crate::shared::subscription::subscribe_once;
 use crate::shared::wire::Wire;
@@ -34,7 +34,6 @@ pub struct RabbitMqTransport(Arc<Inner>);
 
 struct Inner {
     options: Arc<RabbitMqOptions>,
-    topology: Option<Topology>,
     wire: Wire,
     publishing: Arc<Publishing>,
     started: OnceCell<()>,
@@ -61,33 +60,12 @@ impl RabbitMqTransport {
     /// Like [`builder`](Self::builder), but calls `url` to get the URL before every connection attempt. Use this
     /// for rotating passwords and OAuth 2 tokens, or to discover the nodes of a cluster.
     ///
-    /// When a token expires, RabbitMQ keeps the connection open, but rejects sends, declarations and binds. At the
-    /// first such rejection, the transport calls `url` for a new token.
+    /// If the password is a JSON Web Token with an `exp` claim, the transport also calls `url` at 80% of the token's
+    /// remaining lifetime, and retries until it gets another token. It sends that token on each open connection, so
+    /// neither sending nor receiving is interrupted. For a cluster, return all nodes on each call.
     ///
-    /// - A sender replaces its connection, and is not ready for one `reconnect_backoff`. The route retries the rejected
-    ///   sends, and may repeat others that were in flight. A send that lacks a permission never closes the connection.
-    /// - A consumer sends the new token on its open connection, and keeps its messages. It then checks the permission to
-    ///   read, for which the broker and the client each log an error about `x-priority`.
-    /// - The consumer reconnects instead if the URL has changed in more than the token, if the broker refuses or ignores
-    ///   the token, or if a permission is missing. Like a restart, that returns the prefetched messages, and counts
-    ///   toward their `delivery_limit`. If `url` took over two seconds, a refused token also returns the current batch,
-    ///   whose duplicates the inbox drops. For a cluster, return all nodes on each call.
-    /// - While `url` fails or returns the expired token, a consumer keeps receiving, after a pause of two seconds. It
-    ///   cannot restore a deleted binding, or copy a message to a retry queue or the dead-letter queue. An invalid
-    ///   message can then be dead-lettered without its reason, which only the log has. The transport stays ready until
-    ///   the broker rejects a send, a copy, or a bind to an `existing_exchange`.
-    /// - If such a consumer can neither store nor dead-letter a message, it holds the message and those that it has
-    ///   prefetched, regardless of `redelivery_max_age`.
-    /// - A member of an ordered group leaves the queue instead and is not ready, so that a standby can continue. Leaving
-    ///   returns the message, so the member stays if that would use more than half of the `delivery_limit`. On an
-    ///   `existing_queue`, it stays if the message was ever returned. With `ordered_batches`, up to 500 messages that
-    ///   were returned twice are later stored one at a time.
-    /// - With a fixed URL or `reconnect(false)`, the connection stays, and sends keep failing.
-    /// - A consumer always settles the batch that it had when it noticed the expiry, which can take one
-    ///   `redeclare_interval`. While it holds a message during a database outage, it therefore cannot restore a deleted
-    ///   queue or binding.
-    /// - The transport recognizes an expiry by the broker's error text, which RabbitMQ truncates. Keep the names of the
-    ///   user, the virtual host, and each queue or exchange below 130 bytes together.
+    /// The transport reconnects if the broker rejects the new token, or if the URL has changed in more than the token.
+    /// If a token expires while `url` fails, sending and receiving can wait until it succeeds.
     pub fn builder_with<F>(url: impl Fn() -> F + Send + Sync + 'static) -> RabbitMqOptions
     where
         F: Future<Output = Result<String, BoxError>> + Send + 'static,
@@ -103,12 +81,13 @@ impl RabbitMqTransport {
         !self.0.ended.is_cancelled() && publisher.is_ok_and(|publisher| publisher.link.is_up())
     }
 
-    /// Returns whether the transport is subscribed to its queue. With `ordered` or `ordered_batches`, only one consumer is active
-    /// at a time, and the standby consumers also return `true`.
+    /// Returns whether the transport is subscribed to its queue. Only one member of a group is active at a time,
+    /// and the members on standby also return `true`.
     #[must_use]
     pub fn is_consuming(&self) -> bool {
         let consuming = self.0.consuming.get();
-        !self.0.stopping.is_cancelled() && consuming.is_some_and(|consuming| consuming.is_up())
+        !self.0.stopping.is_cancelled()
+            && consuming.is_some_and(|status| status.is_healthy(Part::Connection))
     }
 }
 
@@ -121,8 +100,9 @@ impl RabbitMqOptions {
         self.check()?;
         let (options, ended) = (Arc::new(self), CancellationToken::new());
         let publishing = Arc::new(Publishing::new(options.clone())?);
+        // Check the queues' names now, so that `build` rejects them.
+        Topology::of(&options, &publishing.exchange, Vec::new())?;
         Ok(RabbitMqTransport(Arc::new(Inner {
-            topology: Topology::of(&options, publishing.exchange.clone())?,
             wire: Wire::new(options.codec.clone()),
             publishing,
             options,
@@ -148,10 +128,8 @@ impl Transport for RabbitMqTransport {
         Box::pin(self.0.unless_closed(self.0.connect()))
     }
 
-    /// The ordered modes send a key's events one at a time, because the broker could reject one message and accept the
-    /// next.
     fn takes_runs(&self) -> bool {
-        !self.0.options.keeps_order()
+        true
     }
 
     fn publish<'a>(&'a self, request: SendRequest<'a>) -> BoxFuture<'a, Result<()>> {
@@ -182,7 +160,12 @@ impl Transport for RabbitMqTransport {
     }
 
     fn is_ready(&self) -> bool {
-        self.is_connected() && !self.0.stopping.is_cancelled() && self.problem().is_none()
+        let is_receiving = |status: &Arc<Status>| status.is_healthy(Part::Move);
+        self.is_connected()
+            && !self.0.stopping.is_cancelled()
+            && self.0.publishing.for_events().is_ok()
+            && !self.0.is_blocked()
+            && self.0.consuming.get().is_none_or(is_receiving)
     }
 
     fn problem(&self) -> Option<String> {
@@ -210,8 +193,8 @@ impl Inner {
     async fn connect(&self) -> Result<()> {
         let start = || async {
             self.wire.settle();
-            let (duty, options) = (self.publishing.clone(), self.options.clone());
-            let keeping = reconnect::start(duty, options, self.stopping.clone()).await?;
+            let keeper = Keeper::new(self.publishing.clone(), &self.options);
+            let keeping = keeper.start(self.stopping.clone()).await?;
             spawn(self.ended.clone().run_until_cancelled_owned(keeping));
             Ok(())
         };
@@ -220,57 +203,38 @@ impl Inner {
 
     async fn send(&self, request: SendRequest<'_>) -> Result<()> {
         let _work = self.begin_work()?;
-        let to = Address {
-            exchange: self.publishing.exchange.name.clone(),
-            routing_key: short("the destination", request.destination)?,
-            mandatory: !self.options.allow_unroutable,
-        };
         if !self.started.initialized() {
             Box::pin(self.unless_closed(self.connect())).await?;
         }
-        let sending = Sending {
-            publisher: &*self.publishing.for_events()?,
-            wire: &self.wire,
-            to,
-            max_message_size: self.options.max_message_size,
-        };
-        sending.send(request).await
+        send(&*self.publishing.for_events()?, &self.wire, request).await
     }
 
     async fn subscribe(&self, destinations: &[String], inbox: Inbox) -> Result<Arc<Status>> {
         let work = self.begin_work()?;
-        let Some(topology) = self.topology.clone() else {
+        let exchange = &self.publishing.exchange;
+        let patterns = Result::from_iter(destinations.iter().map(|pattern| name(pattern)))?;
+        let Some(topology) = Topology::of(&self.options, exchange, patterns)? else {
             return Err(Error::configuration(format!(
                 "the transport `{}` has no queue to consume from: set `group` or `queue`",
                 self.options.name
             )));
         };
-        let patterns = destinations
-            .iter()
-            .map(|pattern| name(pattern))
-            .collect::<Result<_>>()?;
         self.connect().await?;
-        let settler = Settler {
+        let settler = Arc::new(Settler {
             options: self.options.clone(),
             topology,
             wire: self.wire.clone(),
             inbox,
             publishing: self.publishing.clone(),
             stopping: self.stopping.clone(),
-            waiting: Mutex::default(),
-            settling: tokio::sync::Mutex::default(),
-            awaits_token: AtomicBool::new(false),
-            stuck: Notify::new(),
-        };
-        let duty = Arc::new(Consuming::new(settler, patterns));
-        let keeping =
-            reconnect::start(duty.clone(), self.options.clone(), self.stopping.clone()).await?;
-        spawn(
-            self.ended
-                .clone()
-                .run_until_cancelled_owned(keeping.map(|()| drop(work))),
-        );
-        Ok(duty.status.clone())
+            status: Arc::default(),
+        });
+        let (duty, status) = (Consuming::new(settler.clone()), settler.status.clone());
+        let keeper = Keeper::new(Arc::new(duty), &self.options);
+        let keeping = keeper.start(self.stopping.clone()).await?;
+        let working = join(keeping, OldQueue::tend(settler)).map(|_| drop(work));
+        spawn(self.ended.clone().run_until_cancelled_owned(working));
+        Ok(status)
     }
 
     /// After the timeout, unconfirmed events stay in the outbox, and unacknowledged messages stay in their queue.
@@ -280,7 +244,7 @@ impl Inner {
         let closing = self.ended.run_until_cancelled(async {
             let _alone = self.work.write().await;
             if let Ok(publisher) = self.publishing.current() {
-                publisher.link.close(None).await;
+                publisher.link.close().await;
             }
         });
         if within(self.options.close_timeout, closing).await.is_none() {

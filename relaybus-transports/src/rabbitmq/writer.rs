@@ -23,12 +23,11 @@ use tokio::sync::{mpsc, oneshot};
 
 use super::channels::Channels;
 use super::connection::{Link, close_channel};
+use super::error::is_missing;
 use super::exchange::Exchange;
 use super::message::Outgoing;
+use super::options::RabbitMqOptions;
 use crate::shared::background::within;
-
-/// A channel with this many unconfirmed messages accepts no further run.
-const MAX_IN_FLIGHT: usize = 2000;
 
 /// Where messages go.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -46,14 +45,14 @@ pub(super) enum Answer {
     Rejected,
     /// The channel closed with an error, which this message or another one may have caused.
     Closed(lapin::Error),
-    /// The message was not sent, because no channel could be opened.
+    /// The message was not sent, because no channel could be opened or its exchange has just come back.
     Unwritten(lapin::Error),
     /// The connection ended, or the broker stayed silent.
     Missing,
 }
 
-/// Messages to publish in order on one channel, each with the sender for its result.
-pub(super) type Run = Vec<(Outgoing, oneshot::Sender<Answer>)>;
+/// A message to publish, with the sender for its result.
+pub(super) type Request = (Outgoing, oneshot::Sender<Answer>);
 
 pub(super) struct Writer {
     pub(super) link: Arc<Link>,
@@ -61,32 +60,31 @@ pub(super) struct Writer {
     pub(super) address: Address,
     /// The exchange for events, if this writer publishes to it. Each new channel checks that it still exists.
     pub(super) exchange: Option<Exchange>,
-    /// How long the writer waits for a confirm before it replaces the channel.
-    pub(super) patience: Duration,
+    pub(super) options: Arc<RabbitMqOptions>,
 }
 
 struct InFlight {
     confirm: BoxFuture<'static, lapin::Result<Confirmation>>,
     id: Option<ShortString>,
     is_returned: bool,
-    written_at: Duration,
+    deadline: Duration,
     answer: oneshot::Sender<Answer>,
 }
 
 impl Writer {
-    /// Publishes runs until all senders are dropped, and opens a new channel whenever one closes.
-    pub(super) async fn work(self, mut runs: mpsc::Receiver<Run>) {
-        while let Some(run) = runs.recv().await {
+    /// Publishes requests until all senders are dropped, and opens a new channel whenever one closes.
+    pub(super) async fn work(self, mut requests: mpsc::Receiver<Request>) {
+        while let Some(request) = requests.recv().await {
             let _reserved = self.channels.reserve().await;
             match self.open().await {
                 Ok(channel) => {
                     let channel: Arc<Channel> = Arc::new(channel);
-                    self.serve(&channel, run, &mut runs).await;
+                    self.serve(&channel, request, &mut requests).await;
                     close_channel(&channel).await;
                 }
                 Err(error) => {
-                    let waiting = std::iter::from_fn(|| runs.try_recv().ok()).flatten();
-                    for (_, answer) in run.into_iter().chain(waiting) {
+                    let waiting = std::iter::from_fn(|| requests.try_recv().ok());
+                    for (_, answer) in std::iter::once(request).chain(waiting) {
                         let _ = answer.send(Answer::Unwritten(error.clone()));
                     }
                 }
@@ -106,29 +104,41 @@ impl Writer {
         Ok(channel)
     }
 
-    async fn serve(&self, channel: &Arc<Channel>, first: Run, runs: &mut mpsc::Receiver<Run>) {
+    async fn serve(
+        &self,
+        channel: &Arc<Channel>,
+        first: Request,
+        requests: &mut mpsc::Receiver<Request>,
+    ) {
         let mut flight = VecDeque::new();
         self.write(channel, first, &mut flight);
-        let mut takes_runs: bool = true;
+        let mut is_accepting: bool = true;
         let end = loop {
-            let (is_idle, has_room) = (flight.is_empty(), flight.len() < MAX_IN_FLIGHT);
+            let is_idle: bool = flight.is_empty();
             tokio::select! {
                 biased;
                 Some(confirm) = self.oldest(&mut flight) => match confirm {
                     Ok(confirm) => {
                         answer_oldest(&mut flight, confirm);
-                        takes_runs = takes_runs && !self.channels.take_request();
+                        is_accepting = is_accepting && !self.channels.take_request();
                     }
                     Err(end) => break end,
                 },
-                run = runs.recv(), if takes_runs && has_room => match run {
-                    Some(run) => self.write(channel, run, &mut flight),
-                    None => takes_runs = false,
+                request = requests.recv(), if is_accepting => match request {
+                    Some(request) => self.write(channel, request, &mut flight),
+                    None => is_accepting = false,
                 },
-                () = self.channels.requested(), if takes_runs && is_idle => return,
+                () = self.channels.requested(), if is_accepting && is_idle => return,
                 else => return,
             }
         };
+        if let (Answer::Closed(error), Some(exchange)) = (&end, &self.exchange)
+            && is_missing(error)
+        {
+            exchange.note_missing();
+            // Finding the exchange again starts the wait for the groups, also for the other writers.
+            let _ = exchange.ensure(&self.link).await;
+        }
         for message in flight {
             let _ = message.answer.send(end.clone());
         }
@@ -140,37 +150,38 @@ impl Writer {
         flight: &mut VecDeque<InFlight>,
     ) -> Option<Result<Confirmation, Answer>> {
         let oldest = flight.front_mut()?;
-        let waited = SystemClock::default()
-            .monotonic()
-            .saturating_sub(oldest.written_at);
-        let confirm = within(self.patience.saturating_sub(waited), &mut oldest.confirm).await;
+        let now: Duration = SystemClock::default().monotonic();
+        let confirm = within(oldest.deadline.saturating_sub(now), &mut oldest.confirm).await;
         Some(confirm.map_or(Err(Answer::Missing), |confirm| {
             confirm.map_err(Answer::Closed)
         }))
     }
 
-    fn write(&self, channel: &Arc<Channel>, run: Run, flight: &mut VecDeque<InFlight>) {
-        let written_at = SystemClock::default().monotonic();
-        // Skip the messages of cancelled sends. The route retries those events, so publishing them here would create
-        // duplicates.
-        for (message, answer) in run
-            .into_iter()
-            .take_while(|(_, answer)| !answer.is_closed())
-        {
-            let id = message.properties.message_id().clone();
-            let mut confirm = publish(channel.clone(), self.address.clone(), message).boxed();
-            // Poll the publish once, which queues its frames. Awaiting it would cost one socket write per message.
-            if let Some(early) = (&mut confirm).now_or_never() {
-                confirm = std::future::ready(early).boxed();
-            }
-            flight.push_back(InFlight {
-                confirm,
-                id,
-                is_returned: false,
-                written_at,
-                answer,
-            });
+    fn write(&self, channel: &Arc<Channel>, request: Request, flight: &mut VecDeque<InFlight>) {
+        let (message, answer) = request;
+        // Skip the message of a cancelled send. The route retries that event, so publishing it would create a duplicate.
+        if answer.is_closed() {
+            return;
         }
+        if let Some(exchange) = &self.exchange
+            && let Err(error) = exchange.check_rebound(self.options.rebind_time())
+        {
+            return drop(answer.send(Answer::Unwritten(error)));
+        }
+        let id = message.properties.message_id().clone();
+        let mut confirm = publish(channel.clone(), self.address.clone(), message).boxed();
+        // Poll the publish once, which queues its frames. Awaiting it would cost one socket write per message.
+        if let Some(early) = (&mut confirm).now_or_never() {
+            confirm = std::future::ready(early).boxed();
+        }
+        let now: Duration = SystemClock::default().monotonic();
+        flight.push_back(InFlight {
+            confirm,
+            id,
+            is_returned: false,
+            deadline: now.saturating_add(self.options.publish_timeout),
+            answer,
+        });
     }
 }
 
@@ -222,7 +233,7 @@ mod tests {
                 confirm,
                 id,
                 is_returned: false,
-                written_at: Duration::ZERO,
+                deadline: Duration::ZERO,
                 answer,
             });
             answered

@@ -72,12 +72,6 @@ impl Batch {
         batch
     }
 
-    /// Returns the malformed messages in order.
-    #[cfg(feature = "rabbitmq")]
-    pub(crate) fn malformed(&self) -> &[Invalid] {
-        &self.malformed
-    }
-
     /// Makes one attempt to store the events, and returns the messages that can never be stored, in order. An error is
     /// transient and applies to the whole batch.
     pub(crate) async fn store(&self, inbox: &Inbox) -> Result<Vec<Invalid>> {

@@ -107,9 +107,7 @@ impl Place {
             let options = RabbitMqTransport::builder(&self.address)
                 .group(group)
                 .codec(codec);
-            let options = options
-                .redelivery_backoff(MOMENT, MOMENT)
-                .reconnect_backoff(MOMENT, MOMENT);
+            let options = options.reconnect_backoff(MOMENT, MOMENT);
             Box::new(options.build().unwrap())
         } else {
             let options = KafkaTransport::builder(&self.address)

@@ -2,30 +2,34 @@
 
 use std::process::Command;
 
+use futures_util::{StreamExt, stream};
 use lapin::BasicProperties;
 use lapin::options::QueueDeclareOptions;
 use relaybus::transport::Transport;
 use relaybus_servers::rabbitmq::RabbitMq;
+use relaybus_servers::wait::Wait;
 use relaybus_servers::{Folder, free_port, variable};
 use relaybus_testing::transport_suite::kit::{Listener, send_all};
 use relaybus_transports::rabbitmq::RabbitMqTransport;
 use tokio::net::{TcpListener, TcpStream};
 
-use crate::large_groups::{assert_all_arrive_in_order, blocked_group};
+use crate::moving::{OldGroup, OldMode};
+use crate::ordering::{assert_all_arrive_in_order, blocked_group};
 use crate::rig::*;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_failure_of_one_node_loses_and_reorders_nothing() {
     let mut nodes = RabbitMq::cluster().unwrap();
     maintenance_dead_letters_nothing(&nodes).await;
+    an_old_queue_is_moved(&nodes).await;
     a_list_of_urls_skips_a_frozen_node(&mut nodes).await;
-    a_consumer_over_the_subscriber_limit_replaces_the_consumers_of_a_killed_node(&mut nodes).await;
+    a_standby_replaces_the_consumers_of_a_killed_node(&mut nodes).await;
     a_classic_queue_on_a_stopped_node_is_an_outage(&mut nodes).await;
 }
 
 async fn maintenance_dead_letters_nothing(nodes: &[RabbitMq; 3]) {
     let list: String = nodes.each_ref().map(RabbitMq::url).join(",");
-    let rigs = [(); 3].map(|()| Rig::at(&nodes[1].url()).ordered());
+    let rigs = [(); 3].map(|()| Rig::at(&nodes[1].url()));
     let mut groups = Vec::new();
     for rig in &rigs {
         groups.push(blocked_group(rig.options_at(&list), 15).await);
@@ -42,6 +46,21 @@ async fn maintenance_dead_letters_nothing(nodes: &[RabbitMq; 3]) {
     nodes[0].set_maintenance(false).unwrap();
 }
 
+async fn an_old_queue_is_moved(nodes: &[RabbitMq; 3]) {
+    let group = OldGroup::new(Rig::at(&nodes[0].url()), OldMode::Default).await;
+    group.send(100).await;
+    let mut members = Vec::new();
+    for node in nodes {
+        group
+            .rig
+            .proxy
+            .redirect(&format!("127.0.0.1:{}", node.port()));
+        members.push(group.member().await);
+    }
+    group.send_until_moved().await;
+    group.assert_all_arrive_in_order().await;
+}
+
 async fn a_list_of_urls_skips_a_frozen_node(nodes: &mut [RabbitMq; 3]) {
     let rig = Rig::at(&nodes[1].url());
     let (_receiver, inbox) = listening(rig.options()).await;
@@ -55,11 +74,8 @@ async fn a_list_of_urls_skips_a_frozen_node(nodes: &mut [RabbitMq; 3]) {
     nodes[2].process().thaw().unwrap();
 }
 
-/// The killed node's three consumers still count toward the queue's subscriber limit.
-async fn a_consumer_over_the_subscriber_limit_replaces_the_consumers_of_a_killed_node(
-    nodes: &mut [RabbitMq; 3],
-) {
-    let rig = Rig::at(&nodes[1].url()).ordered();
+async fn a_standby_replaces_the_consumers_of_a_killed_node(nodes: &mut [RabbitMq; 3]) {
+    let rig = Rig::at(&nodes[1].url());
     let _subscribed = blocked_group(rig.options_at(&nodes[2].url()), 3).await;
     let (_waiting, inbox) = listening(rig.options()).await;
     nodes[2].save_queue_names().unwrap();
@@ -108,6 +124,37 @@ async fn a_classic_queue_on_a_stopped_node_is_an_outage(nodes: &mut [RabbitMq; 3
     nodes[2].restart().unwrap();
     delayed.until(10).await;
     assert_eq!(healthy.take(&healthy.queue(".dead"), 1).await[0].data, b"?");
+}
+
+/// The broker sees what it sees of a `kill -9`: a connection that ends after one of its requests, without a close. The
+/// first marker is the name of the successor, and the second is that of the connection that empties the old queue.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_move_survives_a_kill_after_each_request() {
+    let steps = [(".ordered", 14), ("old queue", 20)]
+        .into_iter()
+        .flat_map(|(marker, requests)| (0..requests).map(move |request| (marker, request)));
+    let kill_after = async |(marker, request)| {
+        let group = OldGroup::new(Rig::new(), OldMode::Default).await;
+        group.send(30).await;
+        group.rig.proxy.go_silent(marker, request, true);
+        let living = async {
+            let _member = group.member().await;
+            std::future::pending::<()>().await;
+        };
+        let killing =
+            Wait::at_most(PATIENCE)
+                .every(SOON)
+                .until("the request is made", async || {
+                    group.send(1).await;
+                    group.rig.proxy.silenced() > 0
+                });
+        tokio::select! { () = living => {}, () = killing => {} }
+        group.rig.proxy.cut();
+        let _next = group.member().await;
+        group.send_until_moved().await;
+        group.assert_all_arrive_in_order().await;
+    };
+    stream::iter(steps).for_each_concurrent(4, kill_after).await;
 }
 
 /// The test runs itself again in a mount namespace, where it has its own `/etc/hosts`.

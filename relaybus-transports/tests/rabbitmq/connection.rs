@@ -21,28 +21,18 @@ fn invalid_options_are_rejected_without_revealing_the_password() {
         ),
         (options().ca_certificates("pem"), "amqps://"),
         (options().prefetch(0), "`prefetch`"),
-        (options().ordered(true).prefetch(2), "`ordered`"),
-        (
-            options().ordered_batches(true).prefetch(2),
-            "`ordered_batches`",
-        ),
         (options().store_factor(0.5), "factor of `store_backoff`"),
         (
             options().reconnect_factor(f64::NAN),
             "factor of `reconnect_backoff`",
         ),
-        (options().redelivery_factor(1.01), "`redelivery_factor`"),
         (options().exchange(""), "is not a valid AMQP name"),
         (
             options().queue("q".repeat(248)),
-            ".retry.2000` is not a valid AMQP name",
+            ".ordered` is not a valid AMQP name",
         ),
         (options().dead_letter_queue("relaybus.g"), "routed back"),
         (options().dead_letter_exchange("relaybus"), "routed back"),
-        (
-            options().redelivery_backoff(NEVER, SOON),
-            "`redelivery_backoff`",
-        ),
         (
             options().reconnect(false).fail_on_connect_error(false),
             "never connect",
@@ -65,12 +55,8 @@ async fn invalid_subscriptions_are_rejected() {
             "already has a subscription",
         ),
         (
-            connected(rig.options().delivery_limit(3)).await,
-            "x-delivery-limit",
-        ),
-        (
-            connected(rig.options().ordered(true)).await,
-            "x-single-active-consumer",
+            connected(rig.options().dead_letter_exchange("amq.direct")).await,
+            "x-dead-letter-exchange",
         ),
         (
             connected(rig.options().existing_exchange("amq.topic")).await,
@@ -105,12 +91,29 @@ async fn an_unreachable_broker_fails_startup_by_default() {
     heard.until(1).await;
 }
 
+#[tokio::test]
+async fn a_transport_that_only_sends_starts_while_the_broker_is_unreachable() {
+    let rig = Rig::new();
+    rig.proxy.refuse();
+    let options = RabbitMqTransport::builder(&rig.url).exchange(&rig.exchange);
+    let sender = connected(options.reconnect_backoff(SOON, SOON)).await;
+    assert!(!sender.is_ready());
+    let (_receiver, heard) = listening(rig.options_at(&rig.direct)).await;
+    rig.proxy.resume();
+    deliver(&sender, &events(1)).await;
+    heard.until(1).await;
+}
+
 /// Also checks that the transport closes the socket.
 #[tokio::test]
 async fn startup_times_out_if_the_broker_never_responds() {
     let peer = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     let options = RabbitMqTransport::builder(format!("amqp://{}", peer.local_addr().unwrap()));
-    let transport = options.startup_timeout(SOON * 4).build().unwrap();
+    let transport = options
+        .group("g")
+        .startup_timeout(SOON * 4)
+        .build()
+        .unwrap();
     assert_eq!(transport.connect().await.unwrap_err().code(), UNAVAILABLE);
     let (mut socket, _) = peer.accept().await.unwrap();
     assert!(
@@ -153,7 +156,6 @@ async fn startup_skips_nodes_that_are_down() {
     let options = options
         .exchange(&rig.exchange)
         .queue(rig.queue(""))
-        .ordered(true)
         .reconnect_backoff(SOON, SOON);
     assert!(listening(options.clone()).await.0.is_ready());
     rig.proxy.refuse();
@@ -169,7 +171,7 @@ async fn startup_skips_nodes_that_are_down() {
 
 #[tokio::test]
 async fn dropped_connections_cause_no_lost_or_reordered_events() {
-    let rig = Rig::new().ordered();
+    let rig = Rig::new();
     let (transport, heard) = listening(rig.options()).await;
     let unrestored = connected(rig.options().reconnect(false)).await;
     let events = events(200);
@@ -232,7 +234,7 @@ async fn the_error_for_a_malformed_url_hides_the_password() {
         ]
     });
     let starts = options.map(async |options| {
-        let options = options.exchange(&rig.exchange);
+        let options = options.exchange(&rig.exchange).fail_on_connect_error(true);
         // `Debug` includes the source chain.
         let error = async { options.clone().build()?.connect().await }
             .await
@@ -249,9 +251,8 @@ async fn the_error_for_a_malformed_url_hides_the_password() {
 
 #[tokio::test]
 async fn a_stopped_bus_is_freed() {
-    for rig in [Rig::new(), Rig::new().ordered()] {
-        crate::stopped_bus::is_freed(rig.options().build().unwrap(), THERE).await;
-    }
+    let rig = Rig::new();
+    crate::stopped_bus::is_freed(rig.options().build().unwrap(), THERE).await;
 }
 
 #[tokio::test]

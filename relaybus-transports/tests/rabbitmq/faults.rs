@@ -16,20 +16,15 @@ async fn broker_failures_lose_no_event_and_do_not_block_shutdown() {
     frozen(&mut broker).await;
     short_of_memory(&broker).await;
     killed_after_the_first_start(Rig::at(&broker.url()), &mut broker).await;
-    killed_after_the_first_start(Rig::at(&broker.url()).ordered(), &mut broker).await;
 }
 
 /// If RabbitMQ crashes within a second of creating queues, it loses the newest one. That must not lose events. On a
 /// slow machine, the kill may come too late to reproduce this.
 async fn killed_after_the_first_start(rig: Rig, broker: &mut RabbitMq) {
-    let options = rig.options().redelivery_backoff(SOON * 4, SOON * 4);
-    let (transport, heard) = listening(options.clone().prefetch(1).store_attempts(1)).await;
-    // Fail twice, so that the first event has reached a retry queue before the kill. In the ordered modes, it stays in
-    // the main queue.
-    heard.fail_next(2);
-    send_all(&transport, THERE, &events(10)).await;
-    until("failed twice", async || heard.failures_left() == 0).await;
+    let (transport, heard) = listening(rig.options()).await;
     heard.fail_always(true);
+    send_all(&transport, THERE, &events(10)).await;
+    heard.until_failed().await;
     broker.process().kill();
     until("down", async || !transport.is_consuming()).await;
     heard.fail_always(false);
@@ -37,7 +32,7 @@ async fn killed_after_the_first_start(rig: Rig, broker: &mut RabbitMq) {
     heard.until(10).await;
     // The crash may have lost this queue. As the manual says, it works again once it is deleted and redeclared.
     rig.delete_queue(".dead").await;
-    let _restarted = listening(options).await;
+    let _restarted = listening(rig.options()).await;
     rig.put_plain(THERE, b"no event", BasicProperties::default())
         .await;
     assert_eq!(rig.take(&rig.queue(".dead"), 1).await[0].data, b"no event");
@@ -48,11 +43,11 @@ async fn killed_under_load(broker: &mut RabbitMq) {
     let (transport, heard) = listening(rig.options()).await;
     // Make sure that the dead-letter queue survives the kill, because the test reads it at the end.
     broker.save_queue_names().unwrap();
-    let events = events(3000);
-    // These confirmed events are in the queue or in a retry queue when the broker is killed.
+    let events = events(900);
+    // These confirmed events are in the queue when the broker is killed.
     heard.fail_always(true);
-    send_all(&transport, THERE, &events[..1000]).await;
-    let rest = Vec::from_iter(&events[1000..]);
+    send_all(&transport, THERE, &events[..600]).await;
+    let rest = Vec::from_iter(&events[600..]);
     let kill = async { broker.process().kill() };
     let ((confirmed, _), ()) = tokio::join!(biased; send(&transport, THERE, &rest), kill);
     until("down", async || {
@@ -62,8 +57,9 @@ async fn killed_under_load(broker: &mut RabbitMq) {
     fails_with(&transport, UNAVAILABLE).await;
     heard.fail_always(false);
     broker.restart().unwrap();
-    deliver(&transport, &events[1000 + confirmed..]).await;
-    heard.until(3000).await;
+    deliver(&transport, &events[600 + confirmed..]).await;
+    heard.until(900).await;
+    assert_eq!(heard.ids(), ids(900));
     assert!(rig.take(&rig.queue(".dead"), 0).await.is_empty());
 }
 
@@ -88,7 +84,7 @@ async fn frozen(broker: &mut RabbitMq) {
 }
 
 async fn short_of_memory(broker: &RabbitMq) {
-    let rig = Rig::at(&broker.url()).ordered();
+    let rig = Rig::at(&broker.url());
     let options = rig.options().publish_timeout(Duration::from_secs(1));
     let (transport, heard) = listening(options.clone()).await;
     let leaving = connected(options.close_timeout(NEVER)).await;

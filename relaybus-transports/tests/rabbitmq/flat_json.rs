@@ -65,16 +65,14 @@ fn rabbit_options(url: &str) -> RabbitMqOptions {
         .existing_exchange("shop_events")
         .fail_on_connect_error(false) // Waits for the owner to declare the exchange.
         .group("billing")
-        .ordered_batches(true)
         .codec(FlatJson)
 }
 
 /// Add a handler for `PriceChanged`, then build and start the bus.
 fn billing<S: EventStore>(store: S, rabbit: RabbitMqTransport) -> RelayBusBuilder<S> {
     RelayBus::builder(store)
-        .durable_subscriptions(true)
-        .transport(Arc::new(rabbit))
         .source("billing")
+        .transport(Arc::new(rabbit))
         .route(Route::to("rabbitmq", OrderPaid::TYPE).event::<OrderPaid>())
         .receive_from("rabbitmq", [PriceChanged::TYPE])
 }

@@ -1,6 +1,6 @@
 //! Exchanges and queues that were declared outside relaybus.
 
-use lapin::options::ExchangeDeclareOptions;
+use lapin::options::{ExchangeDeclareOptions, QueueDeclareOptions};
 use lapin::{BasicProperties, ExchangeKind};
 use relaybus::transport::Transport;
 use relaybus_testing::transport_suite::TransportFactory;
@@ -183,4 +183,27 @@ async fn dead_lettering_works_while_the_externally_managed_exchange_is_missing()
     fails_with(&receiver, UNAVAILABLE).await;
     let _declares_the_exchange = connected(rig.options()).await;
     until("ready", async || receiver.is_ready()).await;
+}
+
+/// Another client has replaced the dead-letter queue with one that only it may use.
+#[tokio::test]
+async fn a_failed_redeclaration_is_reported() {
+    let rig = Rig::new();
+    let (transport, _heard) = listening(rig.options().redeclare_interval(SOON)).await;
+    let mut owner = None;
+    until("the queue is replaced", async || {
+        rig.delete_queue(".dead").await;
+        let (channel, exclusive) = (rig.plain().await, QueueDeclareOptions::exclusive());
+        let declared = channel.queue_declare(rig.queue(".dead").into(), exclusive, table([]));
+        owner = declared.await.ok().map(|_| channel);
+        owner.is_some()
+    })
+    .await;
+    until("it is reported", async || {
+        transport
+            .problem()
+            .is_some_and(|why| why.contains("RESOURCE_LOCKED"))
+    })
+    .await;
+    assert!(transport.is_ready());
 }

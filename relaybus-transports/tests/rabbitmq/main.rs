@@ -11,9 +11,9 @@ mod connection;
 mod faults;
 mod flat_json;
 mod foreign_topology;
-mod large_groups;
 mod logs;
-mod ordered_batches;
+mod moving;
+mod ordering;
 mod rebinding;
 mod receiving;
 mod restricted;
@@ -28,5 +28,3 @@ mod wire_names;
 use rig::Rig;
 
 relaybus_testing::transport_contract! { mod contract; factory = Rig::new() }
-relaybus_testing::transport_contract! { mod ordered_contract; factory = Rig::new().ordered() }
-relaybus_testing::transport_contract! { mod batched_contract; factory = Rig::new().ordered_batches() }

@@ -42,7 +42,12 @@ async fn a_queue_receives_messages_after_each_deletion_of_its_own_exchange() {
     let rig = Rig::new();
     let (owner, name) = (rig.plain().await, || rig.exchange.as_str().into());
     let (_receiver, heard) = listening(rig.options().redeclare_interval(CONSTANTLY)).await;
-    let sender = connected(rig.options().existing_exchange(&rig.exchange)).await;
+    let sender = connected(
+        rig.options()
+            .existing_exchange(&rig.exchange)
+            .redeclare_interval(CONSTANTLY),
+    )
+    .await;
     for event in events(DELETIONS) {
         owner
             .exchange_delete(name(), Default::default())
@@ -104,7 +109,7 @@ async fn the_transport_recovers_after_more_failures_than_it_has_channel_ids() {
 #[tokio::test]
 async fn periodic_binds_replace_their_channel_to_free_its_memory() {
     const MAX_BINDS: usize = 600;
-    let rig = Rig::new().ordered();
+    let rig = Rig::new();
     drop(connected(rig.options()).await);
     rig.proxy.record();
     let options = rig.options().existing_exchange(&rig.exchange);

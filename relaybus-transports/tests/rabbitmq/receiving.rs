@@ -1,25 +1,27 @@
-//! Receiving: retry queues, dead letters, the delivery limit and the ordered queue.
+//! Receiving: the queue's arguments, dead letters, and the handover to a standby.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
 
 use futures_util::future::BoxFuture;
 use lapin::BasicProperties;
 use lapin::options::QueueDeclareOptions;
 use lapin::types::AMQPValue;
-use relaybus::codec::{PlainJson, fixed, from_field};
+use relaybus::Result;
+use relaybus::codec::{PlainJson, fixed};
 use relaybus::transport::{Receive, ReceiveOutcome, Received, Transport};
-use relaybus::{Error, Result};
 use relaybus_testing::transport_suite::TransportFactory;
 use relaybus_testing::transport_suite::kit::{Listener, send_all};
 use tokio::sync::Notify;
 
+use crate::logs::Logs;
 use crate::rig::*;
 
-/// An inbox that fails, panics or blocks on every batch that contains `e3`.
+/// An inbox that panics or blocks on a batch that contains `e3`.
 #[derive(Debug)]
 enum Troubled {
-    Fails(Listener),
-    Panics(Listener),
+    /// Panics while the flag is set, and clears it.
+    Panics(Listener, AtomicBool),
     /// Blocks: notifies the first `Notify`, and waits until the test notifies the second.
     Halts(Listener, Arc<[Notify; 2]>),
 }
@@ -32,14 +34,15 @@ impl Receive for Troubled {
     ) -> BoxFuture<'a, Result<Vec<Result<ReceiveOutcome>>>> {
         Box::pin(async move {
             if batch.iter().any(|one| one.event.id.as_str() == "e3") {
-                assert!(!matches!(self, Self::Panics(_)), "by plan");
-                let Self::Halts(_, signals) = self else {
-                    return Err(Error::store_retryable("the store chokes", "by plan"));
-                };
-                signals[0].notify_one();
-                signals[1].notified().await;
+                match self {
+                    Self::Panics(_, is_due) => assert!(!is_due.swap(false, SeqCst), "by plan"),
+                    Self::Halts(_, signals) => {
+                        signals[0].notify_one();
+                        signals[1].notified().await;
+                    }
+                }
             }
-            let (Self::Fails(heard) | Self::Panics(heard) | Self::Halts(heard, _)) = self;
+            let (Self::Panics(heard, _) | Self::Halts(heard, _)) = self;
             heard.receive_all(transport, batch).await
         })
     }
@@ -54,29 +57,12 @@ pub(crate) async fn backlog(options: relaybus_transports::rabbitmq::RabbitMqOpti
 }
 
 #[tokio::test]
-async fn a_message_that_cannot_be_stored_moves_to_a_retry_queue() {
-    let rig = Rig::new();
-    let (transport, heard) = listening(rig.options().redelivery_backoff(NEVER, NEVER)).await;
-    heard.fail_always(true);
-    send_all(&transport, THERE, &events(20)).await;
-    let copies = rig.take(&rig.queue(".retry.3600000"), 20).await;
-    assert_eq!(
-        header(&copies[0], "x-relaybus-redeliveries"),
-        Some(AMQPValue::LongInt(1))
-    );
-    assert!(header(&copies[0], "x-relaybus-first-failure-at").is_some());
-    transport.close().await.unwrap();
-    assert!(rig.take(&rig.queue(""), 0).await.is_empty());
-}
-
-/// The message is retried more often than the queue's delivery limit.
-#[tokio::test]
 async fn a_third_party_message_keeps_its_metadata_across_retries() {
     let rig = Rig::new();
     let options = rig
         .options()
         .codec(PlainJson::typed_by(fixed("order.placed.v1")));
-    let (_transport, heard) = listening(options.store_attempts(1).delivery_limit(1)).await;
+    let (_transport, heard) = listening(options).await;
     heard.fail_next(4);
     let properties = BasicProperties::default()
         .with_message_id("m-1".into())
@@ -102,89 +88,48 @@ async fn a_third_party_message_keeps_its_metadata_across_retries() {
 }
 
 #[tokio::test]
-async fn a_message_is_retried_in_memory_if_the_retry_queue_is_missing() {
-    let rig = Rig::new();
-    let (transport, heard) = listening(rig.options().store_attempts(1).delivery_limit(1)).await;
-    rig.delete_queue(".retry.50").await;
-    heard.fail_next(4);
-    send_all(&transport, THERE, &events(5)).await;
-    heard.until(5).await;
-}
-
-#[tokio::test]
-async fn only_the_failing_message_is_dead_lettered_when_the_retry_period_ends() {
-    for rig in [
-        Rig::new(),
-        Rig::new().ordered(),
-        Rig::new().ordered_batches(),
-    ] {
-        backlog(rig.options(), 10).await;
-        let transport = connected(rig.options().redelivery_max_age(SOON * 6)).await;
-        let heard = Listener::new(PATIENCE);
-        subscribe(&transport, Troubled::Fails(heard.clone()))
-            .await
-            .unwrap();
-        heard.until(9).await;
-        let dead = rig.take(&rig.queue(".dead"), 1).await;
-        assert_eq!(ids_of(&dead), ["e3"]);
-        let reason = text("not stored within 300ms: the store chokes");
-        assert_eq!(
-            header(&dead[0], "x-relaybus-dead-letter-reason"),
-            Some(reason)
-        );
-        assert_eq!(header(&dead[0], "x-relaybus-first-failure-at"), None);
-    }
-}
-
-#[tokio::test]
 async fn the_consumer_survives_a_panic_in_the_store() {
     let rig = Rig::new();
     backlog(rig.options(), 10).await;
-    let transport = connected(rig.options().redelivery_max_age(SOON)).await;
+    let transport = connected(rig.options()).await;
     let heard = Listener::new(PATIENCE);
-    subscribe(&transport, Troubled::Panics(heard.clone()))
+    subscribe(&transport, Troubled::Panics(heard.clone(), true.into()))
         .await
         .unwrap();
-    heard.until(9).await;
-    assert_eq!(ids_of(&rig.take(&rig.queue(".dead"), 1).await), ["e3"]);
+    heard.until(10).await;
+    assert_eq!(heard.ids(), ids(10));
 }
 
-/// Checks the arguments by redeclaring each queue, which the broker rejects if they differ.
+/// Checks the arguments by redeclaring the queue, which the broker rejects if they differ.
 #[tokio::test]
 async fn queues_have_the_configured_names_and_the_documented_arguments() {
     let rig = Rig::new();
     let (queue, graves) = (rig.queue(""), format!("{}.dead", rig.exchange));
     let options = rig.options().group("unused").queue(&queue);
     let dead_queue = rig.queue(".graves");
-    let _listening = listening(options.dead_letter_queue(&dead_queue).delivery_limit(7)).await;
-    let passing_on = |exchange: &str, name: &str, value| {
-        table([
-            ("x-queue-type", text("quorum")),
-            ("x-dead-letter-exchange", text(exchange)),
-            ("x-dead-letter-routing-key", text(&queue)),
-            ("x-dead-letter-strategy", text("at-least-once")),
-            ("x-overflow", text("reject-publish")),
-            (name, AMQPValue::LongLongInt(value)),
-        ])
+    let _listening = listening(options.dead_letter_queue(&dead_queue)).await;
+    let arguments = table([
+        ("x-queue-type", text("quorum")),
+        ("x-dead-letter-exchange", text(&graves)),
+        ("x-dead-letter-routing-key", text(&queue)),
+        ("x-dead-letter-strategy", text("at-least-once")),
+        ("x-overflow", text("reject-publish")),
+        ("x-delivery-limit", AMQPValue::LongLongInt(100)),
+        ("x-single-active-consumer", true.into()),
+        ("x-max-length-bytes", AMQPValue::LongLongInt((1 << 53) - 1)),
+    ]);
+    let declare = async |arguments| {
+        let (channel, durable) = (rig.plain().await, QueueDeclareOptions::durable());
+        channel
+            .queue_declare(queue.as_str().into(), durable, arguments)
+            .await
     };
-    let durable = QueueDeclareOptions {
-        durable: true,
-        ..Default::default()
-    };
-    for (name, arguments) in [
-        (queue.clone(), passing_on(&graves, "x-delivery-limit", 7)),
-        (rig.queue(".retry.50"), passing_on("", "x-message-ttl", 50)),
-    ] {
-        let declare = async |arguments| {
-            let channel = rig.plain().await;
-            channel
-                .queue_declare(name.as_str().into(), durable, arguments)
-                .await
-        };
-        let bare = table([("x-queue-type", text("quorum"))]);
-        assert!(declare(bare).await.is_err(), "{name} is there");
-        declare(arguments).await.unwrap();
-    }
+    assert!(
+        declare(table([("x-queue-type", text("quorum"))]))
+            .await
+            .is_err()
+    );
+    declare(arguments).await.unwrap();
     rig.put_plain(THERE, b"?", BasicProperties::default()).await;
     rig.take(&dead_queue, 1).await;
     rig.delete_queue(".graves").await;
@@ -243,35 +188,11 @@ async fn the_broker_dead_letters_an_invalid_message_if_the_consumer_cannot() {
 }
 
 #[tokio::test]
-async fn only_the_poison_message_reaches_the_delivery_limit() {
-    let rig = Rig::new();
-    let (options, heard) = (rig.options().delivery_limit(6), Listener::new(PATIENCE));
-    backlog(options.clone(), 30).await;
-    let crashes = async {
-        loop {
-            let (transport, signals) = (
-                connected(options.clone()).await,
-                Arc::<[Notify; 2]>::default(),
-            );
-            subscribe(&transport, Troubled::Halts(heard.clone(), signals.clone()))
-                .await
-                .unwrap();
-            signals[0].notified().await;
-        }
-    };
-    let ending = async {
-        assert_eq!(ids_of(&rig.take(&rig.queue(".dead"), 1).await), ["e3"]);
-        heard.until(29).await;
-    };
-    tokio::select! { () = crashes => {}, () = ending => {} }
-}
-
-#[tokio::test]
 async fn a_closing_consumer_stores_its_batch_before_the_next_consumer_takes_over() {
-    let rig = Rig::new().ordered();
+    let rig = Rig::new();
     backlog(rig.options(), 8).await;
     let (active, first, signals) = (
-        connected(rig.options()).await,
+        connected(rig.options().batch_size(1)).await,
         Listener::new(PATIENCE),
         Arc::<[Notify; 2]>::default(),
     );
@@ -316,6 +237,16 @@ async fn inspecting_a_dead_letter_repeatedly_does_not_drop_it() {
 }
 
 #[tokio::test]
+async fn a_growing_dead_letter_queue_is_logged() {
+    let (rig, logs) = (Rig::new(), Logs::capture());
+    let _listening = listening(rig.options().redeclare_interval(SOON)).await;
+    let warnings = || logs.with(&["WARN", "unhandled messages", &rig.queue(".dead")]);
+    assert_eq!(warnings(), [""; 0]);
+    rig.put_plain(THERE, b"?", BasicProperties::default()).await;
+    until("it is logged", async || !warnings().is_empty()).await;
+}
+
+#[tokio::test]
 async fn an_existing_dead_letter_queue_is_used_unchanged() {
     let rig = Rig::new();
     let options = QueueDeclareOptions {
@@ -330,36 +261,6 @@ async fn an_existing_dead_letter_queue_is_used_unchanged() {
     let _listening = listening(rig.options()).await;
     rig.put_plain(THERE, b"?", BasicProperties::default()).await;
     rig.take(&rig.queue(".dead"), 1).await;
-}
-
-#[tokio::test]
-async fn each_message_without_an_id_gets_the_full_retry_period() {
-    let rig = Rig::new().ordered();
-    let codec = || PlainJson::typed_by(fixed("order.placed.v1")).id(from_field("id"));
-    let elsewhere = rig.options_at(&rig.direct).codec(codec());
-    let options = rig
-        .options()
-        .codec(codec())
-        .store_attempts(1)
-        .redelivery_backoff(NEVER, NEVER);
-    let (transport, heard) = listening(options.redelivery_max_age(SOON / 50)).await;
-    heard.fail_always(true);
-    rig.put_plain(THERE, br#"{"id":"a"}"#, BasicProperties::default())
-        .await;
-    heard.until_failed().await;
-    rig.proxy.refuse();
-    until("down", async || !transport.is_consuming()).await;
-    let (other, elsewhere) = listening(elsewhere).await;
-    elsewhere.until(1).await;
-    other.close().await.unwrap();
-    heard.fail_always(false);
-    heard.fail_next(2);
-    rig.proxy.resume();
-    rig.put_plain(THERE, br#"{"id":"b"}"#, BasicProperties::default())
-        .await;
-    until("tried", async || heard.failures_left() < 2).await;
-    transport.close().await.unwrap();
-    assert_eq!(heard.failures_left(), 1, "it has had its last attempt");
 }
 
 #[tokio::test]

@@ -8,6 +8,7 @@ use relaybus_servers::{Certificates, free_port};
 use relaybus_testing::transport_suite::kit::{Listener, event, send, send_all};
 
 use crate::logs::Logs;
+use crate::moving::{OldGroup, OldMode};
 use crate::rig::*;
 
 #[tokio::test(flavor = "multi_thread")]
@@ -27,6 +28,7 @@ async fn broker_limits_permissions_and_tls_produce_the_right_errors() {
     permissions(&broker).await;
     without_the_configure_permission(&broker).await;
     rejected_declarations_are_not_repeated(&broker).await;
+    a_move_needs_all_permissions_on_the_successor(&broker).await;
     more_routing_keys_than_channels(&broker).await;
     tls(&broker, &files, tls_port).await;
     consumer_timeout(&broker).await;
@@ -79,7 +81,7 @@ async fn permissions(broker: &RabbitMq) {
     let (_receiver, heard) = listening(rig.options()).await;
     broker.control(&["add_user", "clerk", "guest"]).unwrap();
     // This user may declare and bind, but may neither write to the exchange nor read the queue.
-    let exchanges = format!("^{}(.dead)?$|retry", rig.exchange);
+    let exchanges = format!("^{}(.dead)?$", rig.exchange);
     broker
         .control(&[
             "set_permissions",
@@ -123,27 +125,22 @@ async fn without_the_configure_permission(broker: &RabbitMq) {
         .unwrap_err();
     assert!(error.to_string().contains("permissions"), "{error}");
     listening(rig.options()).await.0.close().await.unwrap();
-    let unchecked = as_clerk.clone().ordered_batches(true).build().unwrap();
-    let error = async {
-        unchecked.connect().await?;
-        subscribe(&unchecked, Listener::new(PATIENCE)).await
-    };
-    let error: String = error.await.unwrap_err().to_string();
-    assert!(error.contains("`ordered_batches`"), "{error}");
-    let (clerk, heard) = listening(as_clerk).await;
+    let error = subscribe(&connected(as_clerk.clone()).await, Listener::new(PATIENCE)).await;
+    let error: String = error.unwrap_err().to_string();
+    assert!(error.contains("`configure`"), "{error}");
+    let (clerk, heard) = listening(as_clerk.existing_queue(rig.queue(""))).await;
     heard.fail_next(4);
     send_all(&clerk, THERE, &events(3)).await;
     heard.until(3).await;
 }
 
-/// The user may not declare anything, and the queues are those of release 0.7.0, which has no `.relaybus-members`.
+/// The user may not declare anything.
 async fn rejected_declarations_are_not_repeated(broker: &RabbitMq) {
-    let (rig, logs) = (Rig::at(&broker.url()).ordered(), Logs::capture());
+    let (rig, logs) = (Rig::at(&broker.url()), Logs::capture());
     listening(rig.options()).await.0.close().await.unwrap();
-    rig.delete_queue(".relaybus-members").await;
     let as_clerk = rig.options_at(&rig.url.replace("guest:", "clerk:"));
+    let as_clerk = as_clerk.existing_queue(rig.queue(""));
     let (clerk, heard) = listening(as_clerk.redeclare_interval(SOON)).await;
-    assert_eq!(logs.with(&["cannot count", &rig.exchange]).len(), 1);
     let (at_start, mut round_trips) = (logs.errors_about(&rig), 0);
     rig.proxy.take_round_trips();
     until("several redeclarations have run", async || {
@@ -154,6 +151,26 @@ async fn rejected_declarations_are_not_repeated(broker: &RabbitMq) {
     assert_eq!(logs.errors_about(&rig), at_start);
     send_all(&clerk, THERE, &events(1)).await;
     heard.until(1).await;
+}
+
+async fn a_move_needs_all_permissions_on_the_successor(broker: &RabbitMq) {
+    let group = OldGroup::new(Rig::at(&broker.url()), OldMode::Default).await;
+    let (rig, old_names) = (&group.rig, "^[^.]*(.billing)?(.dead)?$");
+    let no_lock = "^[^.]*(.billing)?(.dead|.ordered)?$";
+    for [configure, read] in [[old_names, ".*"], [".*", old_names], [no_lock, ".*"]] {
+        broker
+            .control(&["set_permissions", "clerk", configure, ".*", read])
+            .unwrap();
+        let clerk = connected(rig.options_at(&rig.url.replace("guest:", "clerk:"))).await;
+        let error = subscribe(&clerk, Listener::new(PATIENCE))
+            .await
+            .unwrap_err();
+        let advice = format!("permissions on `{}`", rig.queue(".ordered"));
+        assert!(error.to_string().contains(&advice), "{error}");
+    }
+    // The old queue is still bound.
+    group.send(1).await;
+    rig.take(&rig.queue(""), 1).await;
 }
 
 async fn more_routing_keys_than_channels(broker: &RabbitMq) {
@@ -214,21 +231,15 @@ async fn tls(broker: &RabbitMq, files: &Certificates, port: u16) {
     }
 }
 
-/// The broker's `consumer_timeout` repeatedly requeues a held message, which must still reach its maximum age.
+/// The broker's `consumer_timeout` must not requeue a held message, which would count toward its delivery limit.
 async fn consumer_timeout(broker: &RabbitMq) {
     let impatient =
         "application:set_env([{rabbit, [{consumer_timeout, 200}, {channel_tick_interval, 50}]}]).";
     broker.control(&["eval", impatient]).unwrap();
-    let rig = Rig::at(&broker.url()).ordered();
-    let options = rig
-        .options()
-        .delivery_limit(10_000)
-        .redelivery_backoff(NEVER, NEVER);
-    let (transport, heard) =
-        listening(options.store_attempts(1).redelivery_max_age(SOON * 20)).await;
-    heard.fail_always(true);
+    let rig = Rig::at(&broker.url());
+    let (transport, heard) = listening(rig.options().store_backoff(SOON, SOON)).await;
+    heard.fail_next(40);
     send_all(&transport, THERE, &events(1)).await;
-    let dead = rig.take(&rig.queue(".dead"), 1).await;
-    assert!(header(&dead[0], "x-relaybus-dead-letter-reason").is_some());
-    assert!(rig.proxy.accepted() > 2);
+    heard.until(1).await;
+    assert_eq!(rig.proxy.accepted(), 2);
 }

@@ -32,8 +32,6 @@ pub(crate) struct Rig {
     pub(crate) proxy: Proxy,
     /// The exchange's name, which is also the prefix of the queue names.
     pub(crate) exchange: String,
-    is_ordered: bool,
-    has_batches: bool,
     groups: Mutex<BTreeSet<String>>,
 }
 
@@ -55,20 +53,8 @@ impl Rig {
             url: url.replace(&address, &format!("127.0.0.1:{}", proxy.port())),
             proxy,
             exchange: format!("test-{:x}", fastrand::u64(..)),
-            is_ordered: false,
-            has_batches: false,
             groups: Mutex::new(["billing".to_owned()].into()),
         }
-    }
-
-    pub(crate) fn ordered(mut self) -> Self {
-        self.is_ordered = true;
-        self
-    }
-
-    pub(crate) fn ordered_batches(mut self) -> Self {
-        self.has_batches = true;
-        self.ordered()
     }
 
     /// The options for the group `billing`, with short backoffs.
@@ -85,10 +71,7 @@ impl Rig {
             .exchange(&self.exchange)
             .queue_prefix(&self.exchange)
             .group("billing")
-            .ordered(self.is_ordered)
-            .ordered_batches(self.has_batches)
             .store_backoff(SOON / 10, SOON)
-            .redelivery_backoff(SOON, SOON)
             .reconnect_backoff(SOON, SOON * 4)
     }
 
@@ -159,6 +142,17 @@ impl Rig {
             .unwrap();
     }
 
+    /// The numbers of ready messages and of consumers of the `billing` queue with this suffix.
+    pub(crate) async fn counts(&self, channel: &Channel, suffix: &str) -> (u32, u32) {
+        let passive = QueueDeclareOptions {
+            passive: true,
+            ..Default::default()
+        };
+        let found = channel.queue_declare(self.queue(suffix).into(), passive, table([]));
+        let queue = found.await.unwrap();
+        (queue.message_count(), queue.consumer_count())
+    }
+
     /// Removes and returns a queue's messages, waiting until there are at least `at_least`.
     pub(crate) async fn take(&self, queue: &str, at_least: usize) -> Vec<Delivery> {
         let (channel, mut taken) = (self.plain().await, Vec::new());
@@ -177,13 +171,7 @@ impl Rig {
         let connection = Connection::connect(&self.direct, Default::default()).await?;
         let channel = connection.create_channel().await?;
         let groups = self.groups.lock().unwrap().clone();
-        for suffix in [
-            "",
-            ".dead",
-            ".relaybus-members",
-            ".retry.50",
-            ".retry.3600000",
-        ] {
+        for suffix in ["", ".dead", ".ordered", ".retry.2000"] {
             for group in &groups {
                 let queue = format!("{}.{group}{suffix}", self.exchange);
                 channel
@@ -191,7 +179,11 @@ impl Rig {
                     .await?;
             }
         }
-        for exchange in [self.exchange.clone(), format!("{}.dead", self.exchange)] {
+        for exchange in [
+            self.exchange.clone(),
+            format!("{}.dead", self.exchange),
+            self.queue(".ordered"),
+        ] {
             channel
                 .exchange_delete(exchange.into(), Default::default())
                 .await?;
@@ -216,14 +208,7 @@ impl TransportFactory for Rig {
 
     async fn create(&self, group: &str) -> RabbitMqTransport {
         self.groups.lock().unwrap().insert(group.to_owned());
-        // In unordered mode, retry in memory forever. A retry queue would break the order that the shared transport
-        // tests expect.
-        let attempts = if self.is_ordered { 2 } else { u32::MAX };
-        self.options()
-            .group(group)
-            .store_attempts(attempts)
-            .build()
-            .unwrap()
+        self.options().group(group).build().unwrap()
     }
 
     async fn destination(&self, name: &str) -> String {

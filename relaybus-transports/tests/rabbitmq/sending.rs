@@ -6,7 +6,11 @@ use std::collections::BTreeSet;
 use futures_util::future::join_all;
 use lapin::types::AMQPValue;
 use relaybus::event::{Headers, RawPayload};
+use relaybus::{Event, MemoryStore, RelayBus, Route};
+use relaybus_testing::fault::{FaultPlan, FaultyStore, Op};
 use relaybus_testing::transport_suite::kit::{event, send, send_all};
+
+use serde::{Deserialize, Serialize};
 
 use crate::rig::*;
 
@@ -146,23 +150,54 @@ async fn an_oversized_event_fails_permanently_without_closing_the_connection() {
 }
 
 #[tokio::test]
+async fn no_event_is_sent_before_the_previous_one_of_its_key_is_confirmed() {
+    let (rig, run) = (Rig::new(), events(3));
+    let sender = connected(rig.options().publish_timeout(NEVER)).await;
+    rig.plain_queue(table([])).await;
+    deliver(&sender, &[event("before", None)]).await;
+    rig.proxy.stall_answers();
+    let checking = async {
+        assert_eq!(ids_of(&rig.take(&rig.queue(""), 2).await), ["before", "e0"]);
+        rig.proxy.resume();
+    };
+    tokio::join!(send_all(&sender, THERE, &run), checking);
+}
+
+#[tokio::test]
 async fn a_deleted_exchange_is_recreated_with_its_bindings() {
     let rig = Rig::new();
-    let (sender, channel) = (connected(rig.options()).await, rig.plain().await);
-    let delete = || channel.exchange_delete(rig.exchange.as_str().into(), Default::default());
-    fails_with(&sender, UNROUTABLE).await;
-    delete().await.unwrap();
-    fails_with(&sender, UNAVAILABLE).await;
-    fails_with(&sender, UNROUTABLE).await;
-
-    let (_receiver, heard) = listening(rig.options().redeclare_interval(SOON * 20)).await;
+    let options = rig.options().redeclare_interval(SOON * 10);
+    let (sender, channel) = (connected(options.clone()).await, rig.plain().await);
+    let (_receiver, heard) = listening(options).await;
+    send_all(&sender, THERE, &events(1)).await;
     // Keep the consumer from binding while the exchange is deleted. In RabbitMQ 4.2, that race can leave a broken
     // binding.
     rig.proxy.stall();
-    delete().await.unwrap();
+    let deleted = channel.exchange_delete(rig.exchange.as_str().into(), Default::default());
+    deleted.await.unwrap();
     rig.proxy.resume();
     deliver(&sender, &events(50)).await;
     heard.until(50).await;
+}
+
+/// One group has bound its queue again, and another has an hour to do so.
+#[tokio::test]
+async fn a_sender_waits_for_all_groups_after_its_exchange_was_deleted() {
+    for has_open_channel in [true, false] {
+        let rig = Rig::new();
+        let sender = connected(rig.options().redeclare_interval(NEVER)).await;
+        rig.plain_queue(table([])).await;
+        if has_open_channel {
+            send_all(&sender, THERE, &events(1)).await;
+        }
+        let channel = rig.plain().await;
+        let deleted = channel.exchange_delete(rig.exchange.as_str().into(), Default::default());
+        deleted.await.unwrap();
+        fails_with(&sender, UNAVAILABLE).await;
+        rig.bind(&channel).await;
+        let error = fails_with(&sender, UNAVAILABLE).await;
+        assert!(error.to_string().contains("for all groups"), "{error}");
+    }
 }
 
 #[tokio::test]
@@ -182,4 +217,33 @@ async fn sends_that_time_out_do_not_accumulate_duplicates() {
         queued.iter().filter(|id| *id == "e0").count() <= 2,
         "{queued:?}"
     );
+}
+
+#[derive(Event, Serialize, Deserialize)]
+#[event("order.changed.v1", key = order_id)]
+struct Changed {
+    order_id: u32,
+}
+
+#[tokio::test]
+async fn a_route_sends_the_events_of_one_key_without_a_store_round_trip_for_each() {
+    const EVENTS: usize = 180;
+    let rig = Rig::new();
+    let (_receiver, heard) = listening(rig.options()).await;
+    let store = FaultyStore::new(MemoryStore::new(), FaultPlan::new());
+    let faults = store.faults().clone();
+    let bus = RelayBus::builder(store)
+        .source("shop")
+        .transport(std::sync::Arc::new(rig.options().build().unwrap()))
+        .route(Route::to("rabbitmq", THERE).event::<Changed>())
+        .build()
+        .unwrap();
+    for _ in 0..EVENTS {
+        bus.publish_detached(Changed { order_id: 1 }).await.unwrap();
+    }
+    bus.start().await.unwrap();
+    heard.until(EVENTS).await;
+    bus.stop().await.unwrap();
+    let round_trips: u64 = faults.calls(Op::Turn);
+    assert!(round_trips < EVENTS as u64 / 2, "{round_trips}");
 }

@@ -10,8 +10,7 @@ async fn main() -> Result<(), relaybus::BoxError> {
     match broker.as_deref() {
         Some(OnKafka::NAME) => member::<OnKafka>(&rest).await,
         Some(OnNats::NAME) => member::<OnNats>(&rest).await,
-        Some(OnRabbitMq::<true>::NAME) => member::<OnRabbitMq<true>>(&rest).await,
-        _ => member::<OnRabbitMq<false>>(&rest).await,
+        _ => member::<OnRabbitMq>(&rest).await,
     }
 }
 

@@ -12,8 +12,6 @@ pub(super) type Result<T = ()> = std::result::Result<T, BoxError>;
 pub trait Broker: Sized {
     /// The broker's name on the command line of the service processes.
     const NAME: &'static str;
-    /// Whether its transport promises the order of a key.
-    const KEEPS_ORDER: bool;
 
     /// Starts a broker and prepares it for both services.
     fn start() -> impl Future<Output = Result<Self>>;

@@ -47,7 +47,6 @@ impl OnKafka {
 
 impl Broker for OnKafka {
     const NAME: &'static str = "kafka";
-    const KEEPS_ORDER: bool = true;
 
     async fn start() -> Result<Self> {
         let broker = Self(Kafka::guarded()?);

@@ -4,8 +4,7 @@
 //! records. Each service has two processes. In the end, both must have recorded every number once, in key order and
 //! with its trace context. The exceptions are events that are too large for the broker, which must be the services'
 //! only dead letters. One undecodable message is sent with each fault, and these must be the broker's only dead
-//! letters. RabbitMQ is also tested without `ordered`, where a consumer holds whole batches and order is not
-//! guaranteed.
+//! letters.
 //!
 //! `RELAYBUS_EXCHANGE_EVENTS` sets the number of events. More events also mean more rounds of faults.
 

@@ -45,7 +45,6 @@ fn permissions(denied: &[&str]) -> String {
 
 impl Broker for OnNats {
     const NAME: &'static str = "nats";
-    const KEEPS_ORDER: bool = true;
 
     async fn start() -> Result<Self> {
         let nats = Nats::start(Version::Current, 1, &permissions(&["unused"]))?;

@@ -13,14 +13,14 @@ use relaybus_transports::rabbitmq::{RabbitMqTransport, lapin};
 use super::broker::{Broker, Result};
 use super::plan::SIZE_LIMIT;
 
-/// A RabbitMQ node, used with or without the transport's `ordered` option.
+/// A RabbitMQ node behind a proxy.
 #[derive(Debug)]
-pub struct OnRabbitMq<const ORDERED: bool> {
+pub struct OnRabbitMq {
     node: RabbitMq,
     proxy: Proxy,
 }
 
-impl<const ORDERED: bool> OnRabbitMq<ORDERED> {
+impl OnRabbitMq {
     async fn channel(&self) -> Result<Channel> {
         let connection = Connection::connect(&self.node.url(), Default::default()).await?;
         Ok(connection.create_channel().await?)
@@ -35,13 +35,8 @@ impl<const ORDERED: bool> OnRabbitMq<ORDERED> {
     }
 }
 
-impl<const ORDERED: bool> Broker for OnRabbitMq<ORDERED> {
-    const NAME: &'static str = if ORDERED {
-        "ordered-rabbitmq"
-    } else {
-        "rabbitmq"
-    };
-    const KEEPS_ORDER: bool = ORDERED;
+impl Broker for OnRabbitMq {
+    const NAME: &'static str = "rabbitmq";
 
     async fn start() -> Result<Self> {
         let node = RabbitMq::start(&format!("max_message_size = {SIZE_LIMIT}"))?;
@@ -53,7 +48,6 @@ impl<const ORDERED: bool> Broker for OnRabbitMq<ORDERED> {
         let options = RabbitMqTransport::builder(address)
             .group(service)
             .name(Self::NAME)
-            .ordered(ORDERED)
             .publish_timeout(Duration::from_secs(2))
             .reconnect_backoff(Duration::from_millis(50), Duration::from_millis(500));
         Ok(Arc::new(options.build()?))

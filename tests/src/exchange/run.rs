@@ -202,15 +202,10 @@ impl<B: Broker> Run<B> {
         }
         let dead = 2 * i64::try_from(dead_letters(&self.payments.any()).await?.len())?;
         Ok(format!(
-            "{}: {} events crossed, {repeated} repetitions were dropped, {dead} too large and {} of junk are dead letters; lost 0, handled twice 0{}",
+            "{}: {} events crossed, {repeated} repetitions were dropped, {dead} too large and {} of junk are dead letters; lost 0, handled twice 0, out of order 0",
             B::NAME,
             2 * self.published - dead,
             self.buried.len(),
-            if B::KEEPS_ORDER {
-                ", out of order 0"
-            } else {
-                ""
-            }
         ))
     }
 
@@ -234,7 +229,7 @@ impl<B: Broker> Run<B> {
             (LEDGER, self.ledger.any(), of_ledger),
             (PAYMENTS, self.payments.any(), of_payments),
         ] {
-            let mut found = faults::<B>(&notes, self.published);
+            let mut found = faults(&notes, self.published);
             found.truncate(10);
             let dead = dead_letters(&bus).await?;
             if dead != planned {

@@ -2,7 +2,6 @@
 
 use std::collections::{HashMap, HashSet};
 
-use super::broker::Broker;
 use super::plan::{SEND_SPAN, is_too_large, key, traceparent};
 
 /// A received event's number and trace context.
@@ -10,14 +9,14 @@ pub(super) type Note = (i64, Option<String>);
 
 /// Finds lost, duplicated, reordered and wrongly traced events. `notes` are in handling order, and `sent` is the number
 /// of events.
-pub(super) fn faults<B: Broker>(notes: &[Note], sent: i64) -> Vec<String> {
+pub(super) fn faults(notes: &[Note], sent: i64) -> Vec<String> {
     let (mut faults, mut seen, mut latest) = (Vec::new(), HashSet::new(), HashMap::new());
     for (number, trace) in notes {
         if !seen.insert(*number) {
             faults.push(format!("{number} was handled twice"));
         } else if let Some(later) = latest
             .insert(key(*number), number)
-            .filter(|last| B::KEEPS_ORDER && *last > number)
+            .filter(|last| *last > number)
         {
             faults.push(format!("{number} was handled after {later}"));
         }
@@ -45,6 +44,6 @@ mod tests {
             "3 came with the trace None",
             "2 was lost",
         ];
-        assert_eq!(faults::<crate::exchange::OnKafka>(&notes, 4), found);
+        assert_eq!(faults(&notes, 4), found);
     }
 }

@@ -35,15 +35,11 @@ const DATABASE: &str = "bench_broker";
 const IN_FLIGHT: usize = 800;
 /// Received events that are stored together.
 const BATCH: usize = 500;
-const ORDERED: &str = "receiving a backlog";
 const SHAPES: [(&str, Option<usize>); 3] = [
     ("no keys", None),
     ("10 keys", Some(10)),
     ("1,000 keys", Some(1_000)),
 ];
-
-/// A transport, and the name of its mode.
-type Mode = (&'static str, Arc<dyn Transport>);
 
 /// A broker with one destination.
 pub(super) trait Broker {
@@ -60,11 +56,6 @@ pub(super) trait Broker {
 
     /// A transport in a group, which receives in batches of [`BATCH`] if it has that option.
     fn transport(&self) -> Result<Arc<dyn Transport>, BoxError>;
-
-    /// Transports that receive the same destination in groups of their own, each with the name of its ordered mode.
-    fn ordered_transports(&self) -> Result<Vec<Mode>, BoxError> {
-        Ok(Vec::new())
-    }
 
     /// The effort per event with which the client alone gets these events confirmed, encoded beforehand.
     async fn bare(&self, events: &[Envelope]) -> Result<Effort, BoxError>;
@@ -174,7 +165,6 @@ pub(super) async fn run<B: Broker>(
             );
         }
     }
-    ordered_modes(&broker, server, &to, count / 4, rounds, &mut efforts).await?;
     let mut report = judge::<B>(&efforts);
     broker
         .measure_more(server, rounds, percent, &mut report)
@@ -182,39 +172,6 @@ pub(super) async fn run<B: Broker>(
     broker.clean().await?;
     server.drop(DATABASE).await?;
     Ok(report)
-}
-
-/// Receives the same backlog in each ordered mode, and in the default mode that they are compared with.
-async fn ordered_modes<B: Broker>(
-    broker: &B,
-    server: &mut Server,
-    from: &str,
-    count: usize,
-    rounds: usize,
-    efforts: &mut Efforts,
-) -> Result<(), BoxError> {
-    let modes = broker.ordered_transports()?;
-    if modes.is_empty() {
-        return Ok(());
-    }
-    for (_, declaring) in modes {
-        declaring
-            .subscribe(&[from.to_owned()], Counted::new(None, 0).inbox())
-            .await?;
-        declaring.close().await?;
-    }
-    for round in 0..rounds {
-        let events: Vec<Envelope> = envelopes(count, Some(1_000));
-        broker.bare(&events).await?;
-        for (mode, transport) in alternating(round, broker.ordered_transports()?) {
-            efforts.add(
-                ORDERED,
-                mode,
-                receive(server, Some(transport), from, &events).await?,
-            );
-        }
-    }
-    Ok(())
 }
 
 fn judge<B: Broker>(efforts: &Efforts) -> Report {
@@ -242,14 +199,14 @@ fn judge<B: Broker>(efforts: &Efforts) -> Report {
     for (shape, side, baseline, goal) in [
         ("10 keys", "route", "one by one", Goal::AtLeast(5.0)),
         ("receiving", "from the broker", "inbox alone", B::RECEIVING),
-        (ORDERED, "ordered", "default", Goal::None),
-        (ORDERED, "ordered_batches", "default", Goal::AtLeast(0.5)),
     ] {
-        let ours = efforts.of(shape, side);
-        if !ours.is_empty() {
-            let name = format!("{shape}: {side} / {baseline}");
-            compare(&name, ours, efforts.of(shape, baseline), goal);
-        }
+        let name = format!("{shape}: {side} / {baseline}");
+        compare(
+            &name,
+            efforts.of(shape, side),
+            efforts.of(shape, baseline),
+            goal,
+        );
     }
     let [inbox, ours] =
         ["inbox alone", "from the broker"].map(|side| efforts.of("receiving", side));

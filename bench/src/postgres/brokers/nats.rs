@@ -48,7 +48,7 @@ impl Nats {
         Ok(events)
     }
 
-    /// Receives the same backlog from NATS and from RabbitMQ's fastest ordered mode.
+    /// Receives the same backlog from NATS and from RabbitMQ.
     async fn beside_rabbitmq(
         &mut self,
         server: &mut Server,
@@ -57,29 +57,20 @@ impl Nats {
     ) -> Result<[Figure; 2], BoxError> {
         let mut rabbit = RabbitMq::connect().await?;
         let queue = rabbit.empty().await?;
-        let declaring = rabbit.in_mode("ordered_batches")?;
-        declaring
-            .subscribe(std::slice::from_ref(&queue), Counted::new(None, 0).inbox())
-            .await?;
-        declaring.close().await?;
         let (mut ours, mut theirs) = (Vec::new(), Vec::new());
         for round in 0..rounds {
             let events = self.fill(count).await?;
             rabbit.bare(&events).await?;
             let sides = [
                 (self.transport()?, NAME, &mut ours),
-                (rabbit.in_mode("ordered_batches")?, &queue, &mut theirs),
+                (rabbit.with_default_options()?, &queue, &mut theirs),
             ];
             for (transport, from, efforts) in alternating(round, sides) {
                 efforts.push(receive(server, Some(transport), from, &events).await?);
             }
         }
         rabbit.clean().await?;
-        Ok(speedups(
-            "receiving: NATS / RabbitMQ's ordered_batches",
-            &ours,
-            &theirs,
-        ))
+        Ok(speedups("receiving: NATS / RabbitMQ", &ours, &theirs))
     }
 
     /// The number of inbox commits with which three members receive a backlog.

@@ -1,7 +1,6 @@
 //! RabbitMQ: the quorum queue of a group, and one channel with confirms as the bare client.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use futures_util::{StreamExt, TryStreamExt, stream};
 use lapin::options::{
@@ -15,12 +14,8 @@ use relaybus::{BoxError, Envelope};
 use relaybus_transports::rabbitmq::{RabbitMqTransport, lapin};
 
 use super::counted::Counted;
-use super::{Broker, IN_FLIGHT, Mode, address};
+use super::{Broker, IN_FLIGHT, address};
 use crate::effort::{Effort, Watch};
-
-/// One delay, so one retry queue.
-const DELAY: Duration = Duration::from_secs(1);
-const MODES: [&str; 3] = ["ordered", "default", "ordered_batches"];
 
 pub(crate) struct RabbitMq {
     url: String,
@@ -56,13 +51,9 @@ impl RabbitMq {
         Ok(broker)
     }
 
-    /// A transport with its own queue, in one of the [`MODES`].
-    pub(super) fn in_mode(&self, mode: &str) -> Result<Arc<dyn Transport>, BoxError> {
-        let options = RabbitMqTransport::builder(&self.url)
-            .queue(format!("{}.{mode}", self.queue))
-            .ordered(mode == "ordered")
-            .ordered_batches(mode == "ordered_batches");
-        Ok(Arc::new(options.redelivery_backoff(DELAY, DELAY).build()?))
+    pub(super) fn with_default_options(&self) -> Result<Arc<dyn Transport>, BoxError> {
+        let options = RabbitMqTransport::builder(&self.url).queue(&self.queue);
+        Ok(Arc::new(options.build()?))
     }
 
     async fn send(&self, event: &Envelope, properties: BasicProperties) -> Result<(), BoxError> {
@@ -120,12 +111,7 @@ impl Broker for RabbitMq {
             .queue(&self.queue)
             .batch_size(super::BATCH)
             .prefetch(2_000);
-        Ok(Arc::new(options.redelivery_backoff(DELAY, DELAY).build()?))
-    }
-
-    fn ordered_transports(&self) -> Result<Vec<Mode>, BoxError> {
-        let transport = |mode| Ok((mode, self.in_mode(mode)?));
-        MODES.into_iter().map(transport).collect()
+        Ok(Arc::new(options.build()?))
     }
 
     async fn bare(&self, events: &[Envelope]) -> Result<Effort, BoxError> {
@@ -146,16 +132,10 @@ impl Broker for RabbitMq {
     }
 
     async fn clean(&self) -> Result<(), BoxError> {
-        let queues = MODES.map(|mode| format!("{}.{mode}", self.queue));
-        for queue in queues.iter().chain([&self.queue]) {
-            for end in ["", ".dead", &format!(".retry.{}", DELAY.as_millis())] {
-                self.channel
-                    .queue_delete(
-                        format!("{queue}{end}").into(),
-                        QueueDeleteOptions::default(),
-                    )
-                    .await?;
-            }
+        for queue in [self.queue.clone(), format!("{}.dead", self.queue)] {
+            self.channel
+                .queue_delete(queue.into(), QueueDeleteOptions::default())
+                .await?;
         }
         Ok(())
     }

@@ -11,12 +11,20 @@ use crate::{PREVIOUS, compile};
 
 /// The changes that users of the previous release must make, as (file in the archive, old text, new text, name).
 /// The name is the part of the old text that the changelog's upgrade steps mention.
-const EDITS: &[(&str, &str, &str, &str)] = &[(
-    "examples/mail-outbox/src/inspect.rs",
-    "statistics().await?.completed,",
-    "statistics().await?.completed.unwrap_or(0),",
-    "statistics()",
-)];
+const EDITS: &[(&str, &str, &str, &str)] = &[
+    (
+        "examples/mail-outbox/src/inspect.rs",
+        "statistics().await?.completed,",
+        "statistics().await?.completed.unwrap_or(0),",
+        "statistics()",
+    ),
+    (
+        "docs/brokers.md",
+        ".ordered_batches(true)",
+        "",
+        "ordered_batches",
+    ),
+];
 
 /// The crates in `examples`, each after its dependencies, as (crate name, root file, argument for `rustc`).
 /// `hello` is the README's program.

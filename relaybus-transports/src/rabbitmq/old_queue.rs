@@ -1,0 +1,141 @@
+//! The connection that moves a group from the queue of an earlier release to its successor.
+//!
+//! When the old queue has no consumer, a member binds the successor, unbinds the old queue, and stores what that queue
+//! holds. Only then does it subscribe to the successor. Every message is in at least one of the two queues, the old queue
+//! has the earlier ones, and the inbox drops the overlap. A lock keeps two members from reading the old queue at once.
+//!
+//! The old queue is read for as long as it exists, because its retry queues and its other bindings still fill it. That
+//! has its own connection, so that a failure does not requeue the successor's messages.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use lapin::options::{QueueDeclareOptions, QueueDeleteOptions};
+use lapin::types::FieldTable;
+use relaybus::{Error, Result};
+
+use super::connection::Link;
+use super::error::{RESOURCE_LOCKED, cannot, is_missing, reply_code};
+use super::message::text;
+use super::queue::find_queue;
+use super::reader::Reader;
+use super::reconnect::{Duty, Keeper};
+use super::settle::Settler;
+use super::status::Part;
+use super::successor::Stage;
+use crate::shared::background::pause;
+
+const STANDBY: &str = "this member is on standby until the group's old queue has no consumer";
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+/// How long the reader waits for a message that it has counted, which may have expired or gone to another consumer.
+const MAX_IDLE: Duration = Duration::from_secs(10);
+
+pub(super) struct OldQueue {
+    settler: Arc<Settler>,
+    reader: Reader,
+}
+
+impl OldQueue {
+    /// Connects if the group turns out to have an old queue, and works until it is deleted or the transport stops.
+    pub(super) async fn tend(settler: Arc<Settler>) {
+        let (successor, stopping) = (&settler.topology.successor, &settler.stopping);
+        let moving = stopping.run_until_cancelled(successor.reached(Stage::Waiting));
+        if moving.await.is_some() && successor.stage() != Stage::Finished {
+            let (reader, settler) = (Reader::new(settler.clone()), settler.clone());
+            let options = settler.options.clone();
+            let keeper = Keeper::new(Arc::new(Self { settler, reader }), &options);
+            keeper.keep(None, stopping.clone()).await;
+        }
+    }
+
+    async fn watch(&self, link: &Link) -> lapin::Result<()> {
+        let (successor, stopping) = (&self.settler.topology.successor, &self.settler.stopping);
+        let (status, channel) = (&self.settler.status, link.channel().await?);
+        while let Some(surveyed) = stopping
+            .run_until_cancelled(successor.survey(&channel))
+            .await
+            && let Some(old) = surveyed?
+        {
+            let is_moved: bool = successor.stage() >= Stage::Moved;
+            let is_waiting: bool = !is_moved && old.consumer_count() > 0;
+            status.report(Part::OldQueue, is_waiting.then(|| STANDBY.to_owned()));
+            if old.consumer_count() == 0 && (!is_moved || old.message_count() > 0) {
+                self.unbind(link, is_moved).await?;
+                if self.empty(link).await? {
+                    successor.advance(Stage::Moved);
+                }
+            }
+            status.report(Part::Move, None);
+            stopping.run_until_cancelled(pause(CHECK_INTERVAL)).await;
+        }
+        Ok(())
+    }
+
+    async fn unbind(&self, link: &Link, is_moved: bool) -> lapin::Result<()> {
+        let (topology, channel) = (&self.settler.topology, link.channel().await?);
+        match topology.bind(&channel).await {
+            // A missing exchange has no bindings.
+            Err(error) if is_missing(&error) => return Ok(()),
+            bound => bound?,
+        }
+        if !is_moved {
+            // Messages that were routed before the bind must reach the old queue before it is counted. The broker also
+            // needs about a second until a new queue survives a crash.
+            pause(CHECK_INTERVAL).await;
+        }
+        topology.unbind_old_queue(&channel).await
+    }
+
+    /// Stores the messages that the old queue has now, and returns whether they are all stored. It does not wait for
+    /// an empty queue, because another binding may keep filling it.
+    async fn empty(&self, link: &Link) -> lapin::Result<bool> {
+        let (old, channel) = (&self.settler.topology.queue, link.channel().await?);
+        let counts = find_queue(&channel, old).await?;
+        if counts.message_count() == 0 || counts.consumer_count() > 0 {
+            return Ok(counts.consumer_count() == 0);
+        }
+        let (lock, mut arguments) = (&self.settler.topology.successor.lock, FieldTable::default());
+        arguments.insert("x-queue-type".into(), text("classic"));
+        let locking =
+            channel.queue_declare(lock.clone(), QueueDeclareOptions::exclusive(), arguments);
+        match locking.await {
+            Err(error) if reply_code(&error) == Some(RESOURCE_LOCKED) => return Ok(false),
+            locked => drop(locked?),
+        }
+        let counts = find_queue(&channel, old).await?;
+        let mut is_stored: bool = counts.consumer_count() == 0;
+        if is_stored && counts.message_count() > 0 {
+            let (reading, count) = (link.channel().await?, counts.message_count().into());
+            let consumer = self.reader.subscribe(&reading, old).await?;
+            let read = self.reader.read(link, &reading, consumer, count, MAX_IDLE);
+            is_stored = read.await?;
+        }
+        let unlocking = channel.queue_delete(lock.clone(), QueueDeleteOptions::default());
+        unlocking.await.map(|_| is_stored)
+    }
+}
+
+impl Duty for OldQueue {
+    const ROLE: &'static str = "old queue";
+    type Session = ();
+
+    async fn prepare(&self, _link: &Arc<Link>) -> Result<()> {
+        Ok(())
+    }
+
+    async fn serve(&self, link: &Link, (): ()) -> Result<()> {
+        let watching = self.watch(link).await;
+        let queue = &self.settler.topology.queue;
+        watching.map_err(|error| cannot(&format!("empty the old queue `{queue}`"), &error))?;
+        self.settler.status.report(Part::Move, None);
+        self.settler.status.report(Part::OldQueue, None);
+        link.close().await;
+        Ok(())
+    }
+
+    fn went_down(&self, why: &Error) {
+        let is_moved: bool = self.settler.topology.successor.stage() >= Stage::Moved;
+        let part: Part = if is_moved { Part::OldQueue } else { Part::Move };
+        self.settler.status.report(part, Some(why.to_string()));
+    }
+}
