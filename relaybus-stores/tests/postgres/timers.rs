@@ -255,10 +255,11 @@ async fn setting_cancelling_and_idle_polling_of_timers_cost_one_statement_each()
     };
     let with: u64 = idle(bus).await;
 
-    proxy.misspell("relaybus_timers\"");
     let plain: PostgresStore = builder.clone().build().unwrap();
     plain.complete_setup().await.unwrap();
     plain.verify().await.unwrap();
+    // The checks above only look for the table in the catalog, to see who can read it.
+    proxy.misspell("relaybus_timers");
     assert_eq!(with, idle(self::bus(plain)).await + 1);
     // The proxy corrupts only the first query that names the timers table. If the query below fails, the store without
     // timers never used that table.

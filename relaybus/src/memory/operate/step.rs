@@ -74,13 +74,11 @@ impl State {
     /// Finds a delivery, provided that it has this status and has not changed since it was read.
     fn as_seen(&self, seen: &Delivery, status: DeliveryStatus) -> Option<Place> {
         let place = self.place_of(&seen.id)?;
-        let (_, delivery) = self.delivery(place)?;
-        let found = (
-            place.position,
-            delivery.claims,
-            public_status(delivery.status),
-        );
-        (found == (seen.position, seen.claims, status)).then_some(place)
+        let (row, delivery) = self.delivery(place)?;
+        // An event moves when it joins its key.
+        let is_same = place.position == seen.position || seen.key.is_none() && row.key.is_some();
+        let found = (delivery.claims, public_status(delivery.status));
+        (is_same && found == (seen.claims, status)).then_some(place)
     }
 
     fn revive(&mut self, seen: &Delivery, due_at: Timestamp) -> Hit {
