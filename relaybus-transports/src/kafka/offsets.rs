@@ -53,8 +53,15 @@ pub(super) fn ends(
         _ => checked(consumer.offsets_for_times(partitions, ANSWER_TIME)?),
     };
     // One partition without a leader fails the whole query, so retry with only the topics that are new to the group.
-    query(partitions.clone())
-        .or_else(|_| query(of_new_topics(consumer, &partitions, &Access::default())?))
+    query(partitions.clone()).or_else(|_| {
+        let mut new = TopicPartitionList::new();
+        for one in of_new_topics(consumer, &partitions, &Access::default())?.elements() {
+            if one.offset() != Offset::Invalid {
+                new.add_partition_offset(one.topic(), one.partition(), Offset::End)?;
+            }
+        }
+        query(new)
+    })
 }
 
 /// Commits `ends` for each readable topic in which the group has no offset at all. It blocks.
@@ -67,7 +74,7 @@ pub(super) fn skip_history(
         return Ok(());
     }
     let starts: TopicPartitionList = of_new_topics(consumer, ends, access)?;
-    if starts.count() == 0 {
+    if (starts.elements().iter()).all(|start| start.offset() == Offset::Invalid) {
         return Ok(());
     }
     match consumer.commit(&starts, CommitMode::Sync) {
@@ -80,7 +87,9 @@ pub(super) fn skip_history(
     Ok(())
 }
 
-/// Returns the entries of the readable topics in which the group has no offset at all. It blocks.
+/// Keeps the offsets of the readable topics in which the group has no offset at all. It blocks.
+///
+/// The other offsets become invalid, which a commit ignores. A rebuilt list would lack the leader epochs.
 fn of_new_topics(
     consumer: &StreamConsumer<Member>,
     ends: &TopicPartitionList,
@@ -88,12 +97,12 @@ fn of_new_topics(
 ) -> KafkaResult<TopicPartitionList> {
     let committed: TopicPartitionList =
         checked(consumer.committed_offsets(ends.clone(), ANSWER_TIME)?)?;
-    let mut new = TopicPartitionList::new();
-    for end in ends.elements() {
+    let new: TopicPartitionList = ends.clone();
+    for mut end in new.elements() {
         let of_topic = committed.elements_for_topic(end.topic());
         let is_new: bool = of_topic.iter().all(|one| one.offset() == Offset::Invalid);
-        if is_new && !access.forbids(end.topic()) {
-            new.add_partition_offset(end.topic(), end.partition(), end.offset())?;
+        if !is_new || access.forbids(end.topic()) {
+            end.set_offset(Offset::Invalid)?;
         }
     }
     Ok(new)

@@ -202,7 +202,6 @@ impl<'a> Run<'a> {
     ) -> Result<(), Code> {
         let name = self.request.destination;
         let mut awaited = Awaited::new(&self.topic.pending);
-        self.topic.check_age(name, next.message.timestamp);
         awaited.push(
             next.event,
             producer.queue(|| record_of(name, &next.message)).await?,
@@ -210,7 +209,6 @@ impl<'a> Run<'a> {
         let followers = self.rest.iter().skip(1).map_while(|&event| {
             let limit = followers_up_to?;
             let follower = self.encode(event).ok().filter(|one| one.bytes <= limit)?;
-            self.topic.check_age(name, follower.message.timestamp);
             Some((
                 event,
                 producer.offer(record_of(name, &follower.message)).ok()?,

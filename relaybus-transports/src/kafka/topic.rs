@@ -1,26 +1,20 @@
-//! The state of a destination topic: its batch size, its retention, and whether it rejects records.
+//! The state of a destination topic: its batch size, and whether it rejects records.
 //!
 //! The broker rejects a whole batch that exceeds the topic's limit, so the transport reads that limit before the first
 //! send. If it lacks the permission, or the limit is lowered later, each rejection halves the batch size until batches
 //! fit. None of this dead-letters an event, so an outdated limit only reduces throughput.
 
-use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
-use std::time::Duration;
 
 use rdkafka::ClientConfig;
 use rdkafka::admin::{AdminClient, AdminOptions, ConfigResource, ResourceSpecifier};
 use rdkafka::client::DefaultClientContext;
-use relaybus::clock::{Clock, SystemClock, Timestamp};
 use tokio::sync::watch;
 
 use super::close::{Client, Life};
 use super::partition_faults::PartitionFaults;
 use super::producer::ANSWER_TIME;
 use super::unconfirmed_sends::Pending;
-
-/// Kafka's default, for a topic whose settings the user may not read.
-const USUAL_RETENTION: Duration = Duration::from_secs(7 * 86_400);
 
 #[derive(Default)]
 pub(super) struct Topic {
@@ -30,9 +24,6 @@ pub(super) struct Topic {
     pub(super) is_refusing: AtomicBool,
     pub(super) pending: Pending,
     pub(super) faults: PartitionFaults,
-    /// The topic's retention period. `None` if deletion does not depend on the timestamp that the producer sets.
-    retention: OnceLock<Option<Duration>>,
-    has_warned_of_age: AtomicBool,
 }
 
 impl Topic {
@@ -47,25 +38,6 @@ impl Topic {
     pub(super) fn forget_size(&self, bytes: usize) -> bool {
         self.batch_bytes
             .send_if_modified(|known| known.take_if(|known| *known == bytes).is_some())
-    }
-
-    /// Warns once if a record with this timestamp is already due for deletion.
-    pub(super) fn check_age(&self, name: &str, timestamp: Option<Timestamp>) {
-        let retention: Option<Duration> = *self.retention.get().unwrap_or(&Some(USUAL_RETENTION));
-        let (Some(timestamp), Some(retention)) = (timestamp, retention) else {
-            return;
-        };
-        let age: Duration = SystemClock::default().now().since(timestamp);
-        if age > retention && !self.has_warned_of_age.swap(true, Relaxed) {
-            let is_assumed: bool = self.retention.get().is_none();
-            tracing::warn!(
-                topic = name,
-                ?age,
-                ?retention,
-                is_assumed,
-                "a record is older than its topic's retention, so Kafka may delete it before it is read: map the event's time to a field with `occurred_at`, or set the topic's `message.timestamp.type` to `LogAppendTime`"
-            );
-        }
     }
 
     /// Reads the topic's settings, and chooses a batch size within both its limit and `at_most` bytes.
@@ -85,14 +57,11 @@ impl Topic {
         if let Some(count) = setting("min.insync.replicas").and_then(|count| count.parse().ok()) {
             self.faults.min_in_sync.store(count, Relaxed);
         }
-        if let Some(millis) = setting("retention.ms") {
-            let is_deleted_by_age: bool = setting("message.timestamp.type")
-                != Some("LogAppendTime")
-                && setting("cleanup.policy").is_none_or(|policy| policy.contains("delete"));
-            // -1 means forever.
-            let retention: Option<Duration> = millis.parse().ok().map(Duration::from_millis);
-            self.retention
-                .get_or_init(|| retention.filter(|_| is_deleted_by_age));
+        if setting("cleanup.policy").is_some_and(|policy| policy.contains("compact")) {
+            tracing::warn!(
+                topic = name,
+                "the Kafka topic is compacted, so a receiver that lags gets only the last event of each key: set `cleanup.policy=delete` unless that is enough"
+            );
         }
         // Each batch size needs its own producer, so round down to a power of two.
         let bytes = match setting("max.message.bytes").and_then(|bytes| bytes.parse::<usize>().ok())

@@ -110,6 +110,10 @@ async fn a_truncated_log_is_read_from_where_it_diverged(kafka: &mut Kafka) {
     heard.until(5).await;
     transport.close().await.unwrap();
     assert_eq!(cluster.committed(&topic, &topic), Offset::Offset(5));
+    // This group skips the history, and reads no record before the truncation.
+    let late = || cluster.member("late").from_beginning(false);
+    listening(late(), &topic).await.0.close().await.unwrap();
+    assert_eq!(cluster.committed("late", &topic), Offset::Offset(5));
 
     kafka.process().kill();
     fs::File::options()
@@ -121,12 +125,14 @@ async fn a_truncated_log_is_read_from_where_it_diverged(kafka: &mut Kafka) {
     kafka.restart().unwrap();
     let new: [&str; 5] = ["v", "w", "x", "y", "z"];
     put(&new).await;
-    let (transport, heard) = listening(cluster.member(&topic), &topic).await;
-    until("the last arrives", || {
-        heard.ids().last().is_some_and(|id| id == "z")
-    })
-    .await;
-    assert_eq!(heard.ids(), new);
-    transport.close().await.unwrap();
+    for member in [cluster.member(&topic), late()] {
+        let (transport, heard) = listening(member, &topic).await;
+        until("the last arrives", || {
+            heard.ids().last().is_some_and(|id| id == "z")
+        })
+        .await;
+        assert_eq!(heard.ids(), new);
+        transport.close().await.unwrap();
+    }
     assert_eq!(cluster.committed(&topic, &topic), Offset::Offset(7));
 }

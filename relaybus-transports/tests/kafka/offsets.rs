@@ -10,7 +10,8 @@ use rdkafka::consumer::{BaseConsumer, CommitMode, Consumer};
 use rdkafka::message::{Header, OwnedHeaders};
 use rdkafka::mocking::MockCluster;
 use rdkafka::producer::{FutureProducer, FutureRecord, Producer};
-use rdkafka::{Offset, TopicPartitionList};
+use rdkafka::{Message as _, Offset, TopicPartitionList};
+use relaybus::clock::{Clock, SystemClock, Timestamp};
 use relaybus::codec::{JsonEnvelope, body};
 use relaybus::transport::Transport;
 use relaybus::{Envelope, Event, Handler, MemoryStore, RelayBus};
@@ -380,8 +381,34 @@ impl std::io::Write for Log {
     }
 }
 
+/// Kafka deletes records by their timestamps.
 #[tokio::test]
-async fn sending_events_older_than_the_topic_retention_logs_one_warning() {
+async fn an_old_event_keeps_its_time_in_a_record_that_is_not_due_for_deletion() {
+    let cluster = Cluster::shared();
+    let codec = JsonEnvelope::typed_by(body("type"))
+        .id(body("id"))
+        .payload("data")
+        .build()
+        .unwrap();
+    let topic: String = cluster.topic(1, &[("retention.ms", "86400000")]).await;
+    let (transport, heard) = listening(cluster.member(&topic).codec(codec), &topic).await;
+    let mut old = event("e1", None);
+    old.occurred_at = Timestamp::from_micros(1_000_000);
+    let yesterday = SystemClock::default().now().as_millis() - 86_400_000;
+    send_all(&transport, &topic, std::slice::from_ref(&old)).await;
+    let stamped = cluster.records(&topic).await[0].timestamp().to_millis();
+    assert!(stamped > Some(yesterday), "{stamped:?}");
+    heard.until(1).await;
+    let received = heard.stored().remove(0).event;
+    assert_eq!(
+        (received.occurred_at, received.headers),
+        (old.occurred_at, old.headers)
+    );
+    transport.close().await.unwrap();
+}
+
+#[tokio::test]
+async fn sending_to_a_compacted_topic_logs_one_warning() {
     let (cluster, log) = (Cluster::shared(), Log::default());
     let writer: Log = log.clone();
     let _guard = tracing::subscriber::set_default(
@@ -389,32 +416,13 @@ async fn sending_events_older_than_the_topic_retention_logs_one_warning() {
             .with_writer(move || writer.clone())
             .finish(),
     );
-    let codec = JsonEnvelope::typed_by(body("type"))
-        .id(body("id"))
-        .payload("data")
-        .build()
-        .unwrap();
-    let sender = connected(cluster.options().codec(codec)).await;
-    let day: (&str, &str) = ("retention.ms", "86400000");
-    for (settings, warnings) in [
-        (&[day][..], 1),
-        (&[day, ("message.timestamp.type", "LogAppendTime")], 0),
-        (&[("retention.ms", "-1")], 0),
-    ] {
-        let topic: String = cluster.topic(1, settings).await;
-        let mut events = [event("e1", None), event("e2", None)];
-        for event in &mut events {
-            event.occurred_at = relaybus::clock::Timestamp::from_micros(1_000_000);
-        }
-        send_all(&sender, &topic, &events).await;
+    let sender = connected(cluster.options()).await;
+    for (policy, warnings) in [("compact", 1), ("delete", 0)] {
+        let topic: String = cluster.topic(1, &[("cleanup.policy", policy)]).await;
+        send_all(&sender, &topic, &runs(1, 0..2)[0]).await;
         let text: String = String::from_utf8_lossy(&log.0.lock().unwrap()).into_owned();
-        assert_eq!(
-            text.lines()
-                .filter(|line| line.contains(&topic) && line.contains("retention"))
-                .count(),
-            warnings,
-            "{settings:?}"
-        );
+        let is_warning = |line: &&str| line.contains(&topic) && line.contains("compacted");
+        assert_eq!(text.lines().filter(is_warning).count(), warnings);
     }
     sender.close().await.unwrap();
 }

@@ -26,16 +26,17 @@ fn captured(body: &str) -> Message<'_> {
         .with_timestamp(event().occurred_at)
 }
 
-fn codec() -> JsonEnvelope {
+fn envelope_contract() -> CodecContract<JsonEnvelope> {
     let codec = JsonEnvelope::typed_by(body("type"))
         .id(body("id"))
         .payload("data");
-    codec.without_content_type().build().unwrap()
+    CodecContract::new(codec.without_content_type().build().unwrap())
+        .ignoring_header("relaybus-event-time")
 }
 
 #[test]
 fn a_codec_that_writes_and_reads_the_captured_message_passes() {
-    let contract = CodecContract::new(codec());
+    let contract = envelope_contract();
     contract
         .check(&CodecCase::new(event(), captured(BODY)))
         .unwrap();
@@ -45,10 +46,10 @@ fn a_codec_that_writes_and_reads_the_captured_message_passes() {
 fn whitespace_and_field_order_matter_unless_bodies_are_compared_as_json() {
     let spaced = r#"{ "id":"m-1", "type":"order.placed.v1", "data":{"total": 12.5} }"#;
     let case = CodecCase::new(event(), captured(spaced));
-    let error = CodecContract::new(codec()).check(&case).unwrap_err();
+    let error = envelope_contract().check(&case).unwrap_err();
     assert_eq!(error.code(), "RELAYBUS_TESTING_CODEC_CONTRACT");
     assert_eq!(error.mismatches().len(), 2, "{error}");
-    CodecContract::new(codec()).as_json().check(&case).unwrap();
+    envelope_contract().as_json().check(&case).unwrap();
 }
 
 #[test]
@@ -57,7 +58,7 @@ fn each_mismatch_is_reported_on_its_own_line() {
     other.source = "shop".into();
     other.key = None;
     let case = CodecCase::new(other, captured(BODY));
-    let error = CodecContract::new(codec()).check(&case).unwrap_err();
+    let error = envelope_contract().check(&case).unwrap_err();
     let lines = error.mismatches();
     assert_eq!(lines.len(), 3, "{error}");
     assert!(
@@ -82,7 +83,7 @@ fn a_case_can_check_only_encoding_or_only_decoding() {
     );
     assert!(contract.check(&case.clone().only_written()).is_err());
     // `read_as` gives the expected event when the message cannot carry every field.
-    let contract = CodecContract::new(codec());
+    let contract = envelope_contract();
     let mut sent = event();
     sent.source = "shop".into();
     contract

@@ -140,8 +140,9 @@ impl JsonEnvelopeBuilder {
         self.at(Part::Source, location)
     }
 
-    /// Sets where in the message the time of the event is stored. Defaults to the message timestamp, which has a
-    /// resolution of one second on RabbitMQ.
+    /// Sets where in the message the time of the event is stored. On Kafka and NATS, it defaults to the header
+    /// `relaybus-event-time`, and a message without that header has the broker's time. On RabbitMQ, it defaults to the
+    /// message timestamp, which has a resolution of one second.
     pub fn occurred_at(self, location: Location) -> Self {
         self.at(Part::OccurredAt, location)
     }

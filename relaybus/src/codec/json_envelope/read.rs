@@ -3,7 +3,7 @@
 use std::borrow::Cow;
 
 use super::mapping::{HeadersIn, IdFrom, Mapping, Part, TimeFormat, TypeFrom};
-use super::write::{EVENT_ID, is_header, is_transports};
+use super::write::{EVENT_ID, EVENT_TIME, is_header, is_transports};
 use crate::clock::Timestamp;
 use crate::clock::formats;
 use crate::codec::json::{self, Object, Said, said};
@@ -122,7 +122,7 @@ impl<'m> Found<'m> {
 
     fn occurred_at(&self) -> Result<Option<Timestamp>, Refusal> {
         let Some(text) = self.text(Part::OccurredAt)? else {
-            return Ok(None);
+            return Ok(self.message.header(EVENT_TIME).and_then(formats::read));
         };
         let at = match self.mapping.time {
             TimeFormat::Rfc3339 => formats::read(&text),

@@ -12,6 +12,8 @@ use crate::envelope::Envelope;
 
 /// Has the event's id on Kafka and NATS when the mapping has no place for it.
 pub(super) const EVENT_ID: &str = "relaybus-event-id";
+/// Has the event's time there in the same case. Kafka would delete a record with an old timestamp before it is read.
+pub(super) const EVENT_TIME: &str = "relaybus-event-time";
 pub(super) const CONTENT_TYPE: &str = "content-type";
 
 /// An event and what the mapping makes of some of its values.
@@ -60,9 +62,6 @@ pub(super) fn encode<'e>(
                 None => event.key.as_ref().map(|key| key.as_str().as_bytes().into()),
                 Some(key) => key(event).map(|key| key.into_bytes().into()),
             };
-            if binding == Binding::Kafka && !mapping.is_mapped(Part::OccurredAt) {
-                message.timestamp = Some(event.occurred_at);
-            }
         }
         Binding::Amqp => {
             message.mirror(event, wire_name);
@@ -76,12 +75,17 @@ fn time_of(mapping: &Mapping, event: &Envelope) -> Result<String, Refusal> {
     let millis = event.occurred_at.as_millis();
     match mapping.time {
         _ if !mapping.is_mapped(Part::OccurredAt) => Ok(String::new()),
-        TimeFormat::Rfc3339 => formats::write(event.occurred_at).ok_or_else(|| {
-            "the event's time is outside the years 0 to 9999, so it cannot be written as RFC 3339".into()
-        }),
+        TimeFormat::Rfc3339 => rfc3339(event),
         TimeFormat::EpochMillis => Ok(millis.to_string()),
         TimeFormat::EpochSeconds => Ok(millis.div_euclid(1000).to_string()),
     }
+}
+
+fn rfc3339(event: &Envelope) -> Result<String, Refusal> {
+    formats::write(event.occurred_at).ok_or_else(|| {
+        "the event's time is outside the years 0 to 9999, so it cannot be written as RFC 3339"
+            .into()
+    })
 }
 
 impl Values<'_> {
@@ -220,6 +224,9 @@ fn write_headers<'e>(
         if mapping.id == IdFrom::Broker {
             message.push_header(EVENT_ID, values.event.id.as_str());
         }
+        if !mapping.is_mapped(Part::OccurredAt) {
+            message.push_header(EVENT_TIME, rfc3339(values.event)?);
+        }
         if let Some(content_type) = &mapping.content_type {
             message.push_header(CONTENT_TYPE, content_type.as_str());
         }
@@ -243,7 +250,9 @@ fn write_headers<'e>(
 
 /// Whether a header of a record is no header of its event.
 pub(super) fn is_transports(name: &str) -> bool {
-    name.eq_ignore_ascii_case(EVENT_ID) || name.eq_ignore_ascii_case(CONTENT_TYPE)
+    [EVENT_ID, EVENT_TIME, CONTENT_TYPE]
+        .iter()
+        .any(|own| name.eq_ignore_ascii_case(own))
 }
 
 /// Whether a field of the top level that nobody mapped is a header.
