@@ -1,8 +1,8 @@
-//! The connection to NATS, and requests on it. The client reconnects by itself.
+//! The connection to NATS, and requests on it. Once it has connected, the client reconnects by itself.
 
 use std::future::ready;
 use std::panic::AssertUnwindSafe;
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, Once};
 use std::time::Duration;
 
 use async_nats::connection::State;
@@ -13,19 +13,24 @@ use async_nats::{
 use futures_util::FutureExt;
 use relaybus::__private::Escaped;
 use relaybus::{Error, Result};
-use tokio::sync::Notify;
+use tokio::sync::{Notify, broadcast};
 use tokio_util::sync::CancellationToken;
 
 use super::credentials::Credentials;
 use super::error::{closed, unavailable, unencodable};
 use super::options::NatsOptions;
 use super::servers::Servers;
-use crate::shared::background::{lock, within};
+use super::stream_checks::NextChecks;
+use crate::shared::background::{lock, pause, spawn, within};
+use crate::shared::backoff::Backoff;
 use crate::shared::wire::Wire;
 
 pub(super) const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 /// The client leaves a frozen server after three intervals, which its default would make three minutes.
 const PING_INTERVAL: Duration = Duration::from_secs(5);
+const CONNECT_RETRIES: Backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(4));
+/// The number of errors that a request may fall behind before it could miss its own denial.
+const ERRORS_KEPT: usize = 1024;
 /// A crash of an older server can destroy a stream.
 const OLDEST_SAFE_VERSION: [u64; 3] = [2, 10, 23];
 
@@ -35,11 +40,14 @@ pub(super) struct Connection {
     /// Cancelled when the transport begins to close. Readers then finish their batches.
     pub(super) closing: CancellationToken,
     pub(super) disconnected: Notify,
+    pub(super) next_checks: Mutex<NextChecks>,
     servers: Servers,
     credentials: Credentials,
     client: Mutex<Option<Client>>,
     /// The server reports a denied permission only in an event. The request itself times out.
     last_error: Mutex<Option<String>>,
+    server_errors: broadcast::Sender<String>,
+    retrying: Once,
 }
 
 impl Connection {
@@ -54,7 +62,34 @@ impl Connection {
             disconnected: Notify::new(),
             client: Mutex::default(),
             last_error: Mutex::default(),
+            next_checks: Mutex::default(),
+            server_errors: broadcast::Sender::new(ERRORS_KEPT),
+            retrying: Once::new(),
         })
+    }
+
+    /// Fails only for a wrong setting. While no server is reachable, a task keeps trying and sends fail.
+    pub(super) async fn connect_or_retry(self: &Arc<Self>) -> Result<()> {
+        let error = match self.connect().await {
+            Err(error @ Error::Transport { .. }) if !self.closing.is_cancelled() => error,
+            connected => return connected,
+        };
+        self.retrying.call_once(|| {
+            tracing::warn!(error = %Escaped(&error), "no NATS server is reachable: retrying");
+            let this = self.clone();
+            spawn(async move { this.closing.run_until_cancelled(this.retry(error)).await });
+        });
+        Ok(())
+    }
+
+    async fn retry(self: &Arc<Self>, first: Error) {
+        let (mut backoff, mut connected) = (CONNECT_RETRIES, Err(first));
+        while let Err(error) = connected {
+            *lock(&self.last_error) = Some(error.to_string());
+            pause(backoff.next_wait()).await;
+            connected = self.connect().await;
+        }
+        *lock(&self.last_error) = None;
     }
 
     pub(super) async fn connect(self: &Arc<Self>) -> Result<()> {
@@ -108,7 +143,10 @@ impl Connection {
         match event {
             Event::Connected => *lock(&self.last_error) = None,
             Event::Disconnected => self.disconnected.notify_waiters(),
-            Event::ServerError(error) => *lock(&self.last_error) = Some(error.to_string()),
+            Event::ServerError(error) => {
+                *lock(&self.last_error) = Some(error.to_string());
+                drop(self.server_errors.send(error.to_string()));
+            }
             Event::ClientError(error) => *lock(&self.last_error) = Some(error.to_string()),
             _ => {}
         }
@@ -178,6 +216,30 @@ impl Connection {
                 )),
                 _ => Err(self.lost()),
             },
+        }
+    }
+
+    /// Runs an optional request, or returns `None` as soon as the server denies publishing to its `subject`.
+    pub(super) async fn unless_denied<T>(
+        &self,
+        subject: &str,
+        request: impl Future<Output = T>,
+    ) -> Option<T> {
+        let mut errors = self.server_errors.subscribe();
+        let denial = format!("Permissions Violation for Publish to \"{subject}\"");
+        let denied = async {
+            while !errors
+                .recv()
+                .await
+                .is_ok_and(|error| error.contains(&denial))
+            {}
+            // It would pass for the cause of a later failure.
+            lock(&self.last_error).take_if(|error| error.contains(&denial));
+        };
+        tokio::select! {
+            biased;
+            response = request => Some(response),
+            () = denied => None,
         }
     }
 

@@ -1,11 +1,14 @@
 //! The durable consumer through which a group receives one destination.
 
+use std::time::Duration;
+
 use relaybus::__private::Escaped;
 use relaybus::{Error, Result};
 use serde_json::{Value, json};
 
 use super::connection::Connection;
-use super::error::unexpected;
+use super::error::{unavailable, unexpected};
+use super::stream::Stream;
 use super::subject;
 
 /// The server's limit.
@@ -19,6 +22,29 @@ pub(super) struct Consumer {
 }
 
 /// The state of a consumer, as the server reports it.
+pub(super) struct State {
+    pub(super) progress: Progress,
+    /// Whether a pull request is waiting.
+    pub(super) is_pulled: bool,
+    /// The number of matching messages that the server has not delivered yet.
+    pub(super) undelivered: u64,
+    pub(super) limits: Limits,
+}
+
+impl State {
+    pub(super) fn is_drained(&self) -> bool {
+        self.undelivered == 0 && self.progress.unacknowledged == 0
+    }
+}
+
+/// The most that a pull may ask for. The server rejects any other pull.
+pub(super) struct Limits {
+    pub(super) messages: usize,
+    pub(super) bytes: usize,
+    pub(super) expiry: Duration,
+}
+
+/// The part of the state that only the group's members change.
 #[derive(Clone, PartialEq)]
 pub(super) struct Progress {
     /// Differs when the consumer has been deleted and created again.
@@ -59,53 +85,70 @@ impl Consumer {
         group: &str,
         subject: &str,
     ) -> Result<Self> {
-        let stream = connection.stream_of(subject).await?;
+        let stream = Self::locate(connection, subject).await?;
         // In one stream, a wildcard could receive the dead letters and copy them again without end.
         let dead_letters = subject::of_dead_letters(group);
-        if connection.stream_of(&dead_letters).await? == stream {
+        let dead_stream = connection.stream_of(&dead_letters).await?;
+        if dead_stream == stream.name {
             return Err(Error::configuration(format!(
-                "the stream `{stream}` captures both `{subject}` and the dead letters in `{dead_letters}`: give the dead letters a separate stream"
+                "the stream `{dead_stream}` captures both `{subject}` and the dead letters in `{dead_letters}`: give the dead letters a separate stream"
             )));
         }
-        let operation = format!("STREAM.INFO.{stream}");
-        let info = connection.call(&operation, None).await?;
-        check_stream(
-            &stream,
-            &info.ok_or_else(|| unexpected(&operation))?["config"],
-        )?;
+        stream.check_retention()?;
+        stream.check_limits()?;
+        stream.warn();
+        if let Some(dead_stream) = connection.stream_if_permitted(&dead_stream).await? {
+            dead_stream.check_retention()?;
+            dead_stream.check_limits()?;
+        }
         let consumer = Self {
             name: subject::consumer_name(group, subject),
             group: group.to_owned(),
             subject: subject.to_owned(),
-            stream,
+            stream: stream.name,
         };
         consumer.create(connection).await?;
         Ok(consumer)
     }
 
+    /// Returns the stream that stores the messages which are sent to `subject`.
+    pub(super) async fn locate(connection: &Connection, subject: &str) -> Result<Stream> {
+        let name = connection.stream_of(subject).await?;
+        let stream = connection.stream(&name).await?;
+        stream.check_transform(subject)?;
+        Ok(stream)
+    }
+
     async fn create(&self, connection: &Connection) -> Result<()> {
+        if self.state(connection).await?.is_some() {
+            return Ok(());
+        }
         let Self {
             stream,
             name,
             subject,
             ..
         } = self;
-        let required = json!({
-            "durable_name": name, "filter_subject": subject,
-            "deliver_policy": "all", "ack_policy": "explicit", "max_deliver": -1,
-        });
-        let mut info = self.info(connection).await?;
+        tracing::info!(
+            stream = %Escaped(stream),
+            consumer = %Escaped(name),
+            "creating the NATS consumer, which reads the messages that the group has not stored"
+        );
         let operation = format!("CONSUMER.CREATE.{stream}.{name}.{subject}");
-        if info.is_none() {
-            tracing::info!(
-                stream = %Escaped(stream),
-                consumer = %Escaped(name),
-                "creating the NATS consumer, which reads the stream from its beginning"
-            );
-            let request = json!({ "stream_name": stream, "config": required });
-            info = connection.call(&operation, Some(request)).await?;
-        }
-        let config = &info.ok_or_else(|| unexpected(&operation))?["config"];
+        let request = json!({ "stream_name": stream, "config": self.required() });
+        let info = connection.call(&operation, Some(request)).await?;
+        self.check(&info.ok_or_else(|| unexpected(&operation))?["config"])
+    }
+
+    fn required(&self) -> Value {
+        json!({
+            "durable_name": self.name, "filter_subject": self.subject,
+            "deliver_policy": "all", "ack_policy": "explicit", "max_deliver": -1,
+        })
+    }
+
+    fn check(&self, config: &Value) -> Result<()> {
+        let (Self { stream, name, .. }, required) = (self, self.required());
         let mut settings = required.as_object().into_iter().flatten();
         let differing = settings.find(|(setting, value)| config[setting] != **value);
         let unfit = (differing.map(|(setting, _)| setting.as_str()))
@@ -121,14 +164,28 @@ impl Consumer {
         })
     }
 
-    /// Returns the progress and whether a pull request is waiting, or `None` if the consumer does not exist.
-    pub(super) async fn progress(
+    /// Fails unless this is still the consumer that `progress` describes, and therefore the same stream.
+    pub(super) async fn check_same(
         &self,
         connection: &Connection,
-    ) -> Result<Option<(Progress, bool)>> {
-        let Some(info) = self.info(connection).await? else {
+        progress: &Progress,
+    ) -> Result<()> {
+        let current = self.state(connection).await?;
+        if current.is_none_or(|current| current.progress.created != progress.created) {
+            return Err(unavailable(
+                "the consumer was deleted, so the stream will be read again",
+            ));
+        }
+        Ok(())
+    }
+
+    /// Returns `None` if the consumer does not exist, and fails if its settings could lose events.
+    pub(super) async fn state(&self, connection: &Connection) -> Result<Option<State>> {
+        let operation = format!("CONSUMER.INFO.{}.{}", self.stream, self.name);
+        let Some(info) = connection.call(&operation, None).await? else {
             return Ok(None);
         };
+        self.check(&info["config"])?;
         let number = |path: &str| {
             let number = info.pointer(path).and_then(Value::as_u64);
             number.ok_or_else(|| unexpected("CONSUMER.INFO"))
@@ -142,33 +199,20 @@ impl Consumer {
             ),
             unacknowledged: number("/num_ack_pending")?,
         };
-        Ok(Some((progress, number("/num_waiting")? > 0)))
+        let limit = |name: &str| {
+            let limit = info["config"][name].as_u64().filter(|limit| *limit > 0);
+            limit.unwrap_or(u64::MAX)
+        };
+        let size = |name: &str| usize::try_from(limit(name)).unwrap_or(usize::MAX);
+        Ok(Some(State {
+            progress,
+            is_pulled: number("/num_waiting")? > 0,
+            undelivered: number("/num_pending")?,
+            limits: Limits {
+                messages: size("max_batch"),
+                bytes: size("max_bytes"),
+                expiry: Duration::from_nanos(limit("max_expires")),
+            },
+        }))
     }
-
-    async fn info(&self, connection: &Connection) -> Result<Option<Value>> {
-        let operation = format!("CONSUMER.INFO.{}.{}", self.stream, self.name);
-        connection.call(&operation, None).await
-    }
-}
-
-fn check_stream(stream: &str, config: &Value) -> Result<()> {
-    if config["retention"] == "interest" {
-        return Err(Error::configuration(format!(
-            "the stream `{stream}` has `interest` retention, so it drops confirmed events while it has no consumer: create it with `limits` or `workqueue` retention"
-        )));
-    }
-    if config["storage"] == "memory" {
-        tracing::warn!(
-            stream = %Escaped(stream),
-            "the NATS stream is kept in memory, so a restart can lose unread events: use file storage"
-        );
-    }
-    let limits = ["max_msgs", "max_bytes", "max_msgs_per_subject"];
-    if config["discard"] == "old" && limits.iter().any(|limit| config[limit].as_i64() > Some(0)) {
-        tracing::warn!(
-            stream = %Escaped(stream),
-            "the NATS stream discards unread events when it is full: set `discard: new`"
-        );
-    }
-    Ok(())
 }

@@ -25,12 +25,17 @@ impl Connection {
         if let Some(fault) = fault_for_sending(subject) {
             return Err(rejected(subject, fault));
         }
-        match self.request(subject, headers, body.to_vec()).await? {
+        self.check_before_sending(subject).await?;
+        let response = self.request(subject, headers, body.to_vec()).await;
+        if !matches!(response, Ok(Some(_))) {
+            self.check_again(subject);
+        }
+        match response? {
             Some(response) => confirmation(subject, &response.payload),
             None => Err(rejected(
                 subject,
                 format!(
-                    "its stream is missing or has no leader, so check the cluster or create one with `{}`",
+                    "its stream is missing, unreachable or has no leader, so check the servers and, if none has such a stream, create one with `{}`",
                     stream_command(subject)
                 ),
             )),
@@ -46,7 +51,7 @@ impl Connection {
             .await?;
         let response = response.ok_or_else(|| {
             unavailable(format!(
-                "JetStream does not respond to `{subject}`: start the server with `--jetstream`, or wait for the cluster's leader"
+                "JetStream does not respond to `{subject}`: wait for the cluster's leader, or connect to the servers that hold the stream, because a leaf node does not reach another JetStream domain; start a server with `--jetstream` only if none has it"
             ))
         })?;
         let response: Value =
@@ -74,7 +79,7 @@ impl Connection {
         match streams.as_array().map_or(&[][..], Vec::as_slice) {
             [Value::String(stream)] => Ok(stream.clone()),
             [] => Err(Error::configuration(format!(
-                "no stream captures the subject `{subject}`: create one with `{}`",
+                "no stream in this JetStream domain captures the subject `{subject}`, and relaybus cannot read a mirror or a sourced copy: connect to the servers that hold the original stream or, if there is none, create one with `{}`",
                 stream_command(subject)
             ))),
             _ => Err(Error::configuration(format!(

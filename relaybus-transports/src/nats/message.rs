@@ -34,13 +34,13 @@ const USUAL: [&str; 8] = [
 ];
 
 /// Returns the headers to send. The stream deduplicates the message by the parts of `identity`.
-pub(super) fn write_headers(message: &Message<'_>, identity: [&str; 3]) -> HeaderMap {
+pub(super) fn write_headers(message: &Message<'_>, identity: &[&str]) -> HeaderMap {
     let mut headers = HeaderMap::new();
-    let [first, second, third] = identity.map(|part| percent_encode(part.as_bytes(), NAME));
-    headers.insert(
-        async_nats::header::NATS_MESSAGE_ID,
-        format!("{first}:{second}:{third}"),
-    );
+    let parts = identity
+        .iter()
+        .map(|part| percent_encode(part.as_bytes(), NAME));
+    let parts: Vec<Cow<'_, str>> = parts.map(Cow::from).collect();
+    headers.insert(async_nats::header::NATS_MESSAGE_ID, parts.join(":"));
     let encoded = |value: &[u8]| Cow::from(percent_encode(value, VALUE)).into_owned();
     for (name, value) in &message.headers {
         if let Some(name) = USUAL.iter().find(|usual| *usual == name) {
@@ -102,7 +102,11 @@ pub(super) fn read<'m>(
         } else if name == KEY {
             message.key = Some(decoded());
         } else if starts_with(name, ATTRIBUTE) {
-            message.headers.push((name.into(), decoded()));
+            // Some producers do not encode, so that `50%de` is meant literally.
+            let text = Some(decoded()).filter(|text| std::str::from_utf8(text).is_ok());
+            message
+                .headers
+                .push((name.into(), text.unwrap_or(value.into())));
         } else if name == MESSAGE_ID || !starts_with(name, SERVERS) {
             message.headers.push((name.into(), value.into()));
         }

@@ -4,11 +4,11 @@ use std::pin::pin;
 use std::time::Duration;
 
 use async_nats::{Client, HeaderMap, StatusCode};
-use relaybus::Result;
 use relaybus::clock::Timestamp;
+use relaybus::{Error, Result};
 use serde_json::json;
 
-use super::consumer::{Consumer, Progress};
+use super::consumer::{Consumer, Limits, State};
 use super::error::unavailable;
 use super::message;
 use super::reader::{BATCH_BYTES, BATCH_SIZE, Delivery, Reader};
@@ -18,16 +18,15 @@ use crate::shared::gather::gather;
 const EXPIRY: Duration = Duration::from_secs(5);
 /// After a failure, a pull that ends early shows that the reader works again.
 const EXPIRY_AFTER_FAILURE: Duration = Duration::from_millis(500);
+/// Ends a pull whose remaining bytes are too few for the next message.
+const TOO_LARGE: &str = "Message Size Exceeds MaxBytes";
 
 impl Reader {
-    /// Pulls until a request expires or the order breaks. Returns whether this member stays active.
+    /// Pulls for about [`EXPIRY`], or until the order breaks. Returns whether this member stays active.
     /// Lowers `below_floor` to any message that is delivered although the ack floor has passed it.
-    pub(super) async fn pull(
-        &self,
-        progress: &Progress,
-        below_floor: &mut Option<u64>,
-    ) -> Result<bool> {
-        let connection = &*self.connection;
+    pub(super) async fn pull(&self, state: &State, below_floor: &mut Option<u64>) -> Result<bool> {
+        let (connection, progress, limits) = (&*self.connection, &state.progress, &state.limits);
+        let (batch_size, deadline) = (BATCH_SIZE.min(limits.messages), now() + EXPIRY);
         let mut disconnected = pin!(connection.disconnected.notified());
         let client = connection.client()?;
         // While a message is unacknowledged, no delivery may be stored. Pulling still lets the server forget the
@@ -40,8 +39,8 @@ impl Reader {
             .subscribe(reply.clone())
             .await
             .map_err(|_| connection.lost())?;
-        self.request_batch(&client, &reply).await?;
-        let (mut remaining, mut has_expired, mut verified) = (BATCH_SIZE, false, now());
+        let mut bytes_left = self.request_batch(&client, &reply, limits).await?;
+        let (mut remaining, mut has_expired, mut verified) = (batch_size, false, now());
         while remaining > 0 {
             let gathering = gather(&mut responses, BATCH_SIZE, |response| response.length);
             // Tokio's budget for cooperative scheduling would end every batch after 128 messages.
@@ -58,6 +57,7 @@ impl Reader {
             let (deliveries, statuses): (Vec<_>, Vec<_>) = arrived
                 .into_iter()
                 .partition(|response| response.reply.is_some());
+            self.learn_ack_site(deliveries.last());
             let mut batch = Vec::with_capacity(deliveries.len());
             for (number, delivery) in deliveries.iter().map_while(first_delivery) {
                 if expected != Some(number) {
@@ -78,20 +78,24 @@ impl Reader {
                 return Ok(expected > Some(first));
             }
             remaining = remaining.saturating_sub(batch.len());
-            let unsent: Result<usize> = statuses.iter().map(unsent).sum();
-            has_expired |= statuses
-                .iter()
-                .any(|end| end.status == Some(StatusCode::TIMEOUT));
+            bytes_left = bytes_left.saturating_sub(deliveries.iter().map(|one| one.length).sum());
+            if bytes_left == 0 {
+                // The server sends no status when the messages use up exactly the requested bytes.
+                remaining = 0;
+            }
+            let unsent: Result<usize> = statuses.iter().map(|end| unsent(end, batch_size)).sum();
+            let is_timeout = |end: &async_nats::Message| end.status == Some(StatusCode::TIMEOUT);
+            has_expired |= now() >= deadline || statuses.iter().any(is_timeout);
             if let Ok(unsent) = unsent {
                 remaining = remaining.saturating_sub(unsent);
                 // The next batch arrives while the inbox stores this one.
                 if remaining == 0 && !has_expired {
-                    self.request_batch(&client, &reply).await?;
-                    remaining = BATCH_SIZE;
+                    bytes_left = self.request_batch(&client, &reply, limits).await?;
+                    remaining = batch_size;
                 }
             }
             if !batch.is_empty() || unsent.is_ok() && expected.is_some() {
-                let is_followed = batch.len() == BATCH_SIZE && remaining > 0;
+                let is_followed = batch.len() == batch_size && remaining > 0;
                 self.settle(&batch, progress, &mut verified, is_followed)
                     .await?;
             }
@@ -100,19 +104,33 @@ impl Reader {
         Ok(true)
     }
 
-    async fn request_batch(&self, client: &Client, reply: &str) -> Result<()> {
-        let has_failed = lock(&self.problem).is_some();
+    /// Returns the number of bytes that it has requested.
+    async fn request_batch(&self, client: &Client, reply: &str, limits: &Limits) -> Result<usize> {
+        let has_failed = lock(&self.status).failure.is_some();
         let expiry = if has_failed {
             EXPIRY_AFTER_FAILURE
         } else {
             EXPIRY
         };
-        let max_bytes = BATCH_BYTES.max(2 * client.max_payload());
-        let request =
-            json!({ "batch": BATCH_SIZE, "max_bytes": max_bytes, "expires": expiry.as_nanos() });
+        let bytes = BATCH_BYTES.max(2 * client.max_payload()).min(limits.bytes);
+        let request = json!({
+            "batch": BATCH_SIZE.min(limits.messages),
+            "max_bytes": bytes,
+            "expires": expiry.min(limits.expiry).as_nanos(),
+        });
         let (subject, request) = (self.pull_subject(), request.to_string());
         let sending = client.publish_with_reply(subject, reply.to_owned(), request.into());
-        sending.await.map_err(|_| self.connection.lost())
+        sending.await.map_err(|_| self.connection.lost())?;
+        Ok(bytes)
+    }
+
+    /// Remembers the two tokens that only the second format of an acknowledgement subject has.
+    fn learn_ack_site(&self, delivery: Option<&async_nats::Message>) {
+        if let Some(reply) = delivery.and_then(|delivery| delivery.reply.as_ref()) {
+            let tokens = reply.split_inclusive('.');
+            let count = if tokens.clone().count() == 9 { 0 } else { 2 };
+            *lock(&self.ack_site) = tokens.skip(2).take(count).collect();
+        }
     }
 
     fn pull_subject(&self) -> String {
@@ -122,20 +140,24 @@ impl Reader {
 }
 
 /// Returns how many of the requested messages an ended pull did not deliver.
-fn unsent(end: &async_nats::Message) -> Result<usize> {
+fn unsent(end: &async_nats::Message, requested: usize) -> Result<usize> {
     let count = end
         .headers
         .as_ref()
         .and_then(|headers| headers.get("Nats-Pending-Messages"));
-    count
-        .and_then(|count| count.as_str().parse().ok())
-        .ok_or_else(|| {
-            unavailable(format!(
-                "NATS ended a pull with `{} {}`: check the consumer if the error persists",
-                end.status.unwrap_or_default(),
-                end.description.as_deref().unwrap_or("No Responders")
-            ))
-        })
+    let count = count.and_then(|count| count.as_str().parse().ok());
+    if count == Some(requested) && end.description.as_deref() == Some(TOO_LARGE) {
+        return Err(Error::configuration(
+            "the next message exceeds the consumer's `max_bytes`: raise or remove that limit",
+        ));
+    }
+    count.ok_or_else(|| {
+        unavailable(format!(
+            "NATS ended a pull with `{} {}`: check the consumer if the error persists",
+            end.status.unwrap_or_default(),
+            end.description.as_deref().unwrap_or("No Responders")
+        ))
+    })
 }
 
 /// Returns a first delivery with its consumer sequence number, and `None` for a redelivery.

@@ -7,6 +7,7 @@
 //!
 //! Every batch therefore starts at or before the first unstored message, and has no gaps. The inbox drops duplicates,
 //! so first copies are stored in order even when several members read at once. They take `turns` only to save work.
+//! `position` covers a consumer, a stream or a database that has lost its state.
 
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -16,25 +17,58 @@ use relaybus::__private::Escaped;
 use relaybus::Error;
 use relaybus::codec::Message;
 use relaybus::transport::Inbox;
+use tokio::time::Instant;
 
 use super::connection::Connection;
 use super::consumer::Consumer;
-use crate::shared::background::lock;
+use super::position::Position;
+use super::stream_checks::Routing;
+use crate::shared::background::{lock, now};
 
 /// One batch arrives while another is stored, and a consumer allows 1,000 unacknowledged messages by default.
 pub(super) const BATCH_SIZE: usize = 500;
 pub(super) const BATCH_BYTES: usize = 4 << 20;
 /// A standby polls the consumer after between half of this time and all of it.
 pub(super) const POLL_INTERVAL: Duration = Duration::from_secs(2);
+/// How long removed messages count as a problem.
+const LOSS_SHOWN_FOR: Duration = Duration::from_secs(24 * 3600);
 
-/// Why a destination is not being received.
-pub(super) type Problem = Arc<Mutex<Option<String>>>;
+/// The problems of one destination.
+#[derive(Default)]
+pub(super) struct Status {
+    /// Why the reader's last step failed.
+    pub(super) failure: Option<String>,
+    /// Why new messages would not arrive.
+    pub(super) misrouting: Option<String>,
+    /// Why the stream could lose messages.
+    risk: Option<String>,
+    /// Which unread messages the stream has removed, and when the reader noticed.
+    pub(super) loss: Option<(String, Instant)>,
+}
+
+impl Status {
+    pub(super) fn is_receiving(&self) -> bool {
+        self.failure.is_none() && self.misrouting.is_none()
+    }
+
+    pub(super) fn problems(&self) -> Vec<String> {
+        let loss = (self.loss.as_ref()).filter(|(_, at)| now() - *at < LOSS_SHOWN_FOR);
+        let stoppage = self.failure.as_ref().or(self.misrouting.as_ref());
+        let problems = [stoppage, self.risk.as_ref(), loss.map(|(loss, _)| loss)];
+        problems.into_iter().flatten().cloned().collect()
+    }
+}
 
 pub(super) struct Reader {
     pub(super) connection: Arc<Connection>,
     pub(super) consumer: Consumer,
     pub(super) inbox: Inbox,
-    pub(super) problem: Problem,
+    pub(super) status: Arc<Mutex<Status>>,
+    pub(super) position: Position,
+    pub(super) routing: Routing,
+    /// The domain and account of the latest delivery's acknowledgement subject, each with a dot after it. It is empty in
+    /// the first format, which the server also accepts.
+    pub(super) ack_site: Mutex<String>,
 }
 
 /// A message of the stream, and the subject that acknowledges it.
@@ -43,12 +77,46 @@ pub(super) struct Delivery<'m> {
     pub(super) ack_subject: Subject,
 }
 
+impl Delivery<'_> {
+    pub(super) fn sequence(&self) -> u64 {
+        (self.message.position).map_or(0, |at| at.offset.cast_unsigned())
+    }
+}
+
 impl Reader {
+    pub(super) fn new(connection: Arc<Connection>, consumer: Consumer, inbox: Inbox) -> Self {
+        Self {
+            connection,
+            consumer,
+            inbox,
+            status: Arc::default(),
+            position: Position::default(),
+            routing: Routing::new(),
+            ack_site: Mutex::default(),
+        }
+    }
+
+    /// Records the outcome of a check of the stream's settings, and logs each new finding.
+    pub(super) fn report_settings(&self, misrouting: Option<Error>, risk: Option<Error>) {
+        let (subject, status) = (&self.consumer.subject, &mut *lock(&self.status));
+        let misrouting = misrouting.map(|error| format!("cannot receive `{subject}`: {error}"));
+        let risk = risk.map(|error| error.to_string());
+        for (known, found) in [
+            (&mut status.misrouting, misrouting),
+            (&mut status.risk, risk),
+        ] {
+            if let Some(problem) = found.as_ref().filter(|_| *known != found) {
+                tracing::warn!("{problem}", problem = Escaped(problem));
+            }
+            *known = found;
+        }
+    }
+
     /// Records the outcome of a step. Of consecutive failures, only the first is logged.
     pub(super) fn report(&self, error: Option<&Error>) {
         let subject = &self.consumer.subject;
         let problem = error.map(|error| format!("cannot receive `{subject}`: {error}"));
-        let before = std::mem::replace(&mut *lock(&self.problem), problem);
+        let before = std::mem::replace(&mut lock(&self.status).failure, problem);
         match (before, error) {
             (None, Some(error)) => {
                 tracing::warn!(subject = %Escaped(subject), error = %Escaped(error), "cannot receive from NATS: retrying");

@@ -31,11 +31,32 @@ impl Reader {
         verified: &mut Instant,
         is_followed: bool,
     ) -> Result<()> {
+        self.store(deliveries, progress.range.0).await?;
+        // In a recreated stream, the same sequence numbers belong to other messages.
+        if !deliveries.is_empty() && now() - *verified > POLL_INTERVAL {
+            self.consumer.check_same(&self.connection, progress).await?;
+            *verified = now();
+        }
+        self.acknowledge(deliveries, is_followed).await
+    }
+
+    /// Stores the messages that no record covers, with retries. It also stores those before `first_skipped`: a 2.10
+    /// cluster can redeliver a message below the ack floor, from which the record was taken.
+    pub(super) async fn store(
+        &self,
+        deliveries: &[Delivery<'_>],
+        first_skipped: u64,
+    ) -> Result<()> {
         let connection = &*self.connection;
-        let messages = deliveries.iter().map(|delivery| &delivery.message);
-        let batch = Batch::decode(messages, &connection.wire, &self.inbox, INVALID_MESSAGE);
+        let messages: Vec<&Message<'_>> = deliveries
+            .iter()
+            .filter(|one| one.sequence() < first_skipped || !self.position.covers(&one.message))
+            .map(|delivery| &delivery.message)
+            .collect();
+        let (wire, inbox) = (&connection.wire, &self.inbox);
+        let batch = Batch::decode(messages.iter().copied(), wire, inbox, INVALID_MESSAGE);
         let mut backoff = RETRIES;
-        while let Err(error) = self.store(&batch, deliveries).await {
+        while let Err(error) = self.store_once(&batch, &messages).await {
             self.report(Some(&error));
             let wait = pause(backoff.next_wait());
             connection
@@ -45,23 +66,12 @@ impl Reader {
                 .ok_or(error)?;
         }
         self.report(None);
-        // In a recreated stream, the same sequence numbers belong to other messages.
-        if !deliveries.is_empty() && now() - *verified > POLL_INTERVAL {
-            let current = self.consumer.progress(connection).await?;
-            if current.is_none_or(|(current, _)| current.created != progress.created) {
-                return Err(unavailable(
-                    "the consumer was deleted, so the stream will be read again",
-                ));
-            }
-            *verified = now();
-        }
-        self.acknowledge(deliveries, is_followed).await
+        Ok(())
     }
 
-    async fn store(&self, batch: &Batch, deliveries: &[Delivery<'_>]) -> Result<()> {
+    async fn store_once(&self, batch: &Batch, messages: &[&Message<'_>]) -> Result<()> {
         for invalid in batch.store(&self.inbox).await? {
-            self.dead_letter(&deliveries[invalid.index].message, &invalid)
-                .await?;
+            self.dead_letter(messages[invalid.index], &invalid).await?;
         }
         Ok(())
     }
@@ -79,7 +89,7 @@ impl Reader {
             let copy = reasons
                 .iter()
                 .fold(copy, |copy, (name, value)| copy.with_header(name, value));
-            write_headers(&copy, [group, stream, &place])
+            write_headers(&copy, &[group, stream, &place])
         };
         let (target, body) = (subject::of_dead_letters(group), message.body.as_deref());
         // A copy that is too large loses its own headers first, and then the reason.

@@ -44,6 +44,37 @@ pub(super) fn overlap(one: &str, other: &str) -> bool {
     }
 }
 
+/// Whether every subject that matches `inner` also matches `outer`.
+pub(super) fn covers(outer: &str, inner: &str) -> bool {
+    let (mut outer, mut inner) = (outer.split('.'), inner.split('.'));
+    loop {
+        match (outer.next(), inner.next()) {
+            (None, None) | (Some(">"), Some(_)) => return true,
+            (Some(left), Some(right)) if left == right || left == "*" && right != ">" => {}
+            _ => return false,
+        }
+    }
+}
+
+/// A pattern that matches every subject which a transform with this destination can produce.
+pub(super) fn of_transform(destination: &str) -> String {
+    let mut tokens = Vec::new();
+    for token in destination.split('.') {
+        if !token.contains(['{', '$']) {
+            tokens.push(token);
+        } else if ["split", "slice"]
+            .iter()
+            .any(|function| token.to_ascii_lowercase().contains(function))
+        {
+            tokens.push(">");
+            break;
+        } else {
+            tokens.push("*");
+        }
+    }
+    tokens.join(".")
+}
+
 pub(super) fn of_dead_letters(group: &str) -> String {
     format!("relaybus.dead.{group}")
 }
@@ -93,6 +124,29 @@ mod tests {
                 "{one} {other}"
             );
         }
+    }
+
+    #[test]
+    fn a_pattern_covers_only_narrower_ones() {
+        for (outer, inner) in [
+            ("a.*", "a.b"),
+            ("a.>", "a.*"),
+            ("a.>", "a.b.c"),
+            (">", "a.>"),
+        ] {
+            assert!(
+                covers(outer, inner) && covers(inner, inner),
+                "{outer} {inner}"
+            );
+            assert!(!covers(inner, outer), "{inner} {outer}");
+        }
+        assert!(!covers("a.>", "a") && !covers("a.*", "a.b.c") && !covers("a.*", "*.b"));
+    }
+
+    #[test]
+    fn a_transforms_functions_become_wildcards() {
+        assert_eq!(of_transform("a.{{partition(3,1)}}.$1.>"), "a.*.*.>");
+        assert_eq!(of_transform("a.{{SplitFromLeft(1,2)}}.b"), "a.>");
     }
 
     #[test]

@@ -5,6 +5,7 @@ use std::sync::{Arc, Mutex};
 
 use futures_util::future::BoxFuture;
 use relaybus::codec::Binding;
+use relaybus::store::stable_hash;
 use relaybus::transport::{ApplyWireTypes, Inbox, SendRequest, Transport, WireType};
 use relaybus::{Error, Result};
 use tokio::sync::{OnceCell, watch};
@@ -15,7 +16,7 @@ use super::consumer::Consumer;
 use super::error::{closed, unencodable};
 use super::message::write_headers;
 use super::options::NatsOptions;
-use super::reader::{Problem, Reader};
+use super::reader::{Reader, Status};
 use crate::shared::background::{lock, spawn, within};
 use crate::shared::subscription::subscribe_once;
 
@@ -27,7 +28,7 @@ pub struct NatsTransport(Arc<Inner>);
 struct Inner {
     connection: Arc<Connection>,
     subscription: OnceCell<()>,
-    readers: Mutex<Vec<(AbortHandle, Problem)>>,
+    readers: Mutex<Vec<(AbortHandle, Arc<Mutex<Status>>)>>,
     /// Each reader's task holds a receiver until it ends.
     running: watch::Sender<()>,
 }
@@ -59,18 +60,13 @@ impl NatsTransport {
             consumers.push(Consumer::declare(connection, group, subject).await?);
         }
         for consumer in consumers {
-            let (problem, running) = (Problem::default(), self.0.running.subscribe());
-            let reader = Reader {
-                connection: connection.clone(),
-                consumer,
-                inbox: inbox.clone(),
-                problem: problem.clone(),
-            };
+            let reader = Reader::new(connection.clone(), consumer, inbox.clone());
+            let (status, running) = (reader.status.clone(), self.0.running.subscribe());
             let task = spawn(async move {
                 reader.run().await;
                 drop(running);
             });
-            lock(&self.0.readers).push((task.abort_handle(), problem));
+            lock(&self.0.readers).push((task.abort_handle(), status));
         }
         Ok(())
     }
@@ -102,7 +98,7 @@ impl Transport for NatsTransport {
     }
 
     fn connect(&self) -> BoxFuture<'_, Result<()>> {
-        Box::pin(self.0.connection.connect())
+        Box::pin(self.0.connection.connect_or_retry())
     }
 
     fn takes_runs(&self) -> bool {
@@ -116,7 +112,11 @@ impl Transport for NatsTransport {
             for event in request.events {
                 let message = connection.wire.encode(event, Binding::Nats);
                 let message = message.map_err(|refusal| unencodable(subject, refusal))?;
-                let headers = write_headers(&message, [subject, &event.source, event.id.as_str()]);
+                // The stream must not drop another event with a reused id, of which the receiver's inbox warns.
+                let content = [event.event_type.as_str(), event.payload.as_str()].map(stable_hash);
+                let content = format!("{:016x}", content[0] ^ content[1]);
+                let identity = [subject, &event.source, event.id.as_str(), &content];
+                let headers = write_headers(&message, &identity);
                 let body = message.body.as_deref().unwrap_or_default();
                 connection.append(subject, headers, body).await?;
                 request.confirm(1);
@@ -144,7 +144,10 @@ impl Transport for NatsTransport {
     }
 
     fn is_ready(&self) -> bool {
-        self.problem().is_none()
+        let (connection, readers) = (&self.0.connection, lock(&self.0.readers));
+        !connection.closing.is_cancelled()
+            && connection.client().is_ok()
+            && (readers.iter()).all(|(_, status)| lock(status).is_receiving())
     }
 
     fn problem(&self) -> Option<String> {
@@ -158,7 +161,7 @@ impl Transport for NatsTransport {
         let readers = lock(&self.0.readers);
         let problems = readers
             .iter()
-            .filter_map(|(_, problem)| lock(problem).clone());
+            .flat_map(|(_, status)| lock(status).problems());
         problems.reduce(|first, second| format!("{first}; {second}"))
     }
 

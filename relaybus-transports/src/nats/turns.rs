@@ -5,8 +5,10 @@ use std::time::Duration;
 use relaybus::Result;
 use tokio::time::Instant;
 
-use super::consumer::{Consumer, Progress};
+use super::consumer::{Consumer, Progress, State};
+use super::position::Position;
 use super::reader::{POLL_INTERVAL, Reader};
+use super::stream_checks::Routing;
 use crate::shared::background::{now, pause};
 use crate::shared::backoff::Backoff;
 
@@ -46,39 +48,68 @@ impl Reader {
             if !closing.is_cancelled() {
                 self.report(turn.as_ref().err());
             }
-            if turn.is_err() || !role.is_active {
+            if turn.is_err() || !role.is_active && !closing.is_cancelled() {
+                self.position.is_verified = false;
                 let wait = Backoff::new(POLL_INTERVAL, POLL_INTERVAL).next_wait();
                 closing.run_until_cancelled(pause(wait)).await;
             }
         }
+        self.record_at_close().await;
     }
 
     /// Polls the consumer once, and reads unless another member does.
     async fn turn(&mut self, role: &mut Role) -> Result<()> {
-        let Some((mut progress, is_pulled)) = self.consumer.progress(&self.connection).await?
-        else {
-            let Consumer { group, subject, .. } = &self.consumer;
-            self.consumer = Consumer::declare(&self.connection, group, subject).await?;
-            return Ok(());
+        let state = self.consumer.state(&self.connection).await?;
+        let is_finished = |state: &State| self.routing.has_moved && state.is_drained();
+        let Some(mut state) = state.filter(|state| !is_finished(state)) else {
+            return self.declare_again().await;
         };
-        role.update(&progress, is_pulled);
+        role.update(&state.progress, state.is_pulled);
+        let (began, mut may_pull) = (now(), true);
+        if role.is_active && self.position.is_due() {
+            let stream = self.connection.stream(&self.consumer.stream).await?;
+            self.check_routing(Some(&stream)).await;
+            may_pull = self.reconcile(&state, &stream).await?;
+            if may_pull && now() - began > POLL_INTERVAL {
+                // The consumer's state is out of date.
+                return Ok(());
+            }
+        } else if !role.is_active {
+            self.check_routing(None).await;
+        }
         let mut caught_up = Ok(());
-        if role.is_active && progress.unacknowledged > 0 {
+        if role.is_active && state.progress.unacknowledged > 0 {
             // A failure does not prevent the pull. After a crash, the leader of a 2.10 cluster can ignore the
             // acknowledgements of messages until it has delivered them again.
-            caught_up = self.catch_up(&progress, role.below_floor).await;
+            caught_up = self.catch_up(&state.progress, role.below_floor).await;
             if let Err(error) = &caught_up {
                 self.report(Some(error));
             }
-            match self.consumer.progress(&self.connection).await? {
-                Some((after, _)) if after.deliveries == progress.deliveries => progress = after,
+            match self.consumer.state(&self.connection).await? {
+                Some(after) if after.progress.deliveries == state.progress.deliveries => {
+                    state = after
+                }
                 // Another member has caught up first, or the consumer was deleted.
                 _ => role.is_active = false,
             }
         }
+        role.is_active &= may_pull;
         if role.is_active && !self.connection.closing.is_cancelled() {
-            role.is_active = self.pull(&progress, &mut role.below_floor).await?;
+            role.is_active = self.pull(&state, &mut role.below_floor).await?;
         }
         caught_up
+    }
+
+    /// Replaces a consumer that was deleted, or whose subject has moved to another stream.
+    async fn declare_again(&mut self) -> Result<()> {
+        let Consumer { group, subject, .. } = &self.consumer;
+        let consumer = Consumer::declare(&self.connection, group, subject).await?;
+        if consumer.stream != self.consumer.stream {
+            self.position = Position::default();
+        }
+        (self.consumer, self.routing) = (consumer, Routing::new());
+        self.position.is_verified = false;
+        self.report_settings(None, None);
+        Ok(())
     }
 }

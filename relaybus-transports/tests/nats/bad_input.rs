@@ -58,6 +58,25 @@ async fn odd_headers_arrive_unchanged_whether_pulled_or_caught_up() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_cloud_event_without_headers_or_with_a_bare_percent_sign_is_received() {
+    let site = ONE_NODE.start("");
+    site.put(
+        b"",
+        br#"{"specversion":"1.0","id":"e0","type":"a.v1","source":"s","data":1}"#,
+    );
+    let attributes = "ce-specversion: 1.0\r\nce-id: e1\r\nce-type: a.v1\r\nce-source: s\r\n";
+    site.put(
+        format!("{attributes}ce-subject: 50%discount 100%de\r\n").as_bytes(),
+        b"1",
+    );
+    let _member = site.member().await;
+    site.until_acknowledged().await;
+    assert_eq!(site.heard.ids(), ["e0", "e1"]);
+    let key = site.heard.stored().remove(1).event.key.unwrap();
+    assert_eq!(key.as_str(), "50%discount 100%de");
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_send_to_an_invalid_subject_or_a_missing_stream_is_rejected() {
     let site = ONE_NODE.start("");
     let sender = site.sender().await;
@@ -136,7 +155,7 @@ async fn receiving_needs_a_server_a_valid_group_and_one_subscription() {
     let site = ONE_NODE.start("");
     let nowhere = NatsTransport::builder(format!("nats://127.0.0.1:{}", free_port().unwrap()));
     assert_error(
-        &site.refusal(nowhere, &[SUBJECT]).await,
+        &site.refusal(nowhere.group("billing"), &[SUBJECT]).await,
         "NATS_UNAVAILABLE",
         "a server is running",
     );

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use relaybus::codec::{CloudEvents, JsonEnvelope, PlainJson, body, fixed, from_header};
+use relaybus::event::RawPayload;
 use relaybus::transport::Transport;
 use relaybus_testing::transport_suite::kit::send_all;
 
@@ -24,7 +25,7 @@ async fn wire_names_are_received() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_structured_cloud_event_and_a_json_envelope_keep_their_key() {
+async fn a_structured_cloud_event_and_a_json_envelope_keep_their_key_and_time() {
     let site = ONE_NODE.start("");
     let envelope = JsonEnvelope::typed_by(body("type"))
         .broker_id()
@@ -43,8 +44,13 @@ async fn a_structured_cloud_event_and_a_json_envelope_keep_their_key() {
         site.heard.until(number + 1).await;
         let (received, sent) = (site.heard.stored().remove(number).event, numbered(number));
         assert_eq!(
-            (received.id, received.key, received.payload),
-            (sent.id, sent.key, sent.payload)
+            (
+                received.id,
+                received.key,
+                received.payload,
+                received.occurred_at
+            ),
+            (sent.id, sent.key, sent.payload, sent.occurred_at)
         );
     }
 }
@@ -64,7 +70,7 @@ async fn plain_json_is_identified_by_its_message_id_or_its_position() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_stream_drops_a_resent_event_but_not_another_sources_or_subjects() {
+async fn the_stream_drops_a_resent_event_but_not_another_source_subject_or_payload() {
     let site = ONE_NODE.start(r#""duplicate_window":3600000000000"#);
     let sender = site.sender().await;
     send_numbers(&sender, 0..1).await;
@@ -75,4 +81,8 @@ async fn the_stream_drops_a_resent_event_but_not_another_sources_or_subjects() {
     send_all(&sender, SUBJECT, &[foreign]).await;
     send_all(&sender, "orders.other", &[numbered(0)]).await;
     assert_eq!(site.messages(STREAM).len(), 3);
+    let mut reused = numbered(0);
+    reused.payload = RawPayload::new("2").unwrap();
+    send_all(&sender, SUBJECT, &[reused]).await;
+    assert_eq!(site.messages(STREAM).len(), 4);
 }

@@ -132,6 +132,11 @@ impl Site {
         self.call(&format!("CONSUMER.CREATE.{STREAM}.{CONSUMER}"), &request);
     }
 
+    /// Creates the group's consumer so that an idle member checks it every second, instead of every five.
+    pub(crate) fn add_quick_consumer(&self) {
+        self.add_consumer("max_expires", json!(200_000_000));
+    }
+
     /// Returns the header block and the body of each message in a stream.
     pub(crate) fn messages(&self, stream: &str) -> Vec<(String, Vec<u8>)> {
         let count = self.call(&format!("STREAM.INFO.{stream}"), "")["state"]["last_seq"].as_u64();

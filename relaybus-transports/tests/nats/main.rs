@@ -13,7 +13,10 @@ mod contract;
 mod gate;
 mod kit;
 mod order;
+mod positions;
 mod security;
+mod service;
+mod settings;
 #[path = "../shared/stopped_bus.rs"]
 mod stopped_bus;
 #[path = "../shared/wire_names.rs"]

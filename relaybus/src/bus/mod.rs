@@ -12,6 +12,7 @@ mod closure;
 mod derived_ids;
 pub(crate) mod error_probe;
 mod health;
+mod inbox_memory;
 mod lifecycle;
 mod missed_events;
 mod receive;

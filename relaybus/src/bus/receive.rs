@@ -16,6 +16,7 @@ use crate::handler_id::HandlerId;
 use crate::observe::{Interest, InvalidMessage, ReceiveFinished};
 use crate::panics::lock;
 use crate::store::{AppendBatch, AppendOutcome, EventStore, NewEvent};
+use crate::transport::memory::InboxMemory;
 use crate::transport::{Receive, ReceiveOutcome, Received};
 
 /// An answer for each event of a batch.
@@ -86,6 +87,10 @@ impl Receive for Engine {
             Ok(is_ignored)
         })
     }
+
+    fn __memory(&self) -> Option<&dyn InboxMemory> {
+        self.store.operate().is_some().then_some(self)
+    }
 }
 
 impl Engine {
@@ -134,7 +139,7 @@ impl Engine {
             .collect())
     }
 
-    async fn unhandled_types(&self, received: &[&EventType]) -> Result<Elsewhere> {
+    pub(super) async fn unhandled_types(&self, received: &[&EventType]) -> Result<Elsewhere> {
         let unhandled = |known: &Known| -> HashSet<&EventType> {
             received
                 .iter()
@@ -168,7 +173,7 @@ impl Engine {
     }
 
     /// The event to store, or `None` if the service has no use for its type.
-    fn accept(
+    pub(super) fn accept(
         &self,
         mut event: Envelope,
         now: Timestamp,

@@ -125,6 +125,12 @@ impl NewEvent {
         Ok(false)
     }
 
+    /// Whether the store has this event as `stored`, under its id or its alias.
+    pub(crate) fn is_stored_as(&self, stored: &Envelope) -> bool {
+        self.alias.as_ref() == Some(&stored.id)
+            || self.envelope.id == stored.id && !is_another(&self.envelope, &StoredCopy::of(stored))
+    }
+
     /// Whether one service published both events, once with its name and once with the default source.
     fn repeats_unnamed(&self, stored: &StoredCopy<'_>) -> bool {
         let event = &self.envelope;

@@ -8,6 +8,7 @@ use std::sync::Arc;
 
 use futures_util::future::BoxFuture;
 
+use super::memory::InboxMemory;
 use crate::envelope::Envelope;
 use crate::error::Result;
 use crate::event::EventType;
@@ -35,6 +36,12 @@ pub trait Receive: fmt::Debug + Send + Sync + 'static {
     /// Whether events of this type would be ignored, as described for [`Inbox::ignores`]. Defaults to false.
     fn ignores<'a>(&'a self, _event_type: &'a EventType) -> BoxFuture<'a, Result<bool>> {
         Box::pin(std::future::ready(Ok(false)))
+    }
+
+    /// Not public API. Where a transport records its positions.
+    #[doc(hidden)]
+    fn __memory(&self) -> Option<&dyn InboxMemory> {
+        None
     }
 }
 
@@ -130,5 +137,12 @@ impl Inbox {
     /// Reports a message that could not be decoded, so that observers can count it.
     pub fn invalid(&self, destination: &str, reason: &str) {
         self.receiver.invalid(&self.transport, destination, reason);
+    }
+
+    /// Not public API. Where the transport records its positions.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn __memory(&self) -> Option<&dyn InboxMemory> {
+        self.receiver.__memory()
     }
 }

@@ -10,6 +10,7 @@
 //! `relaybus-testing`.
 
 mod inbox;
+pub(crate) mod memory;
 mod request;
 mod route;
 mod wire_type;

@@ -19,6 +19,7 @@ mod jobs;
 mod limits;
 mod old_reports;
 mod poison;
+mod positions;
 mod processes;
 mod recurring;
 mod retention;
@@ -84,6 +85,7 @@ macro_rules! on {
             recurring::a_recurring_event_that_was_due_during_an_outage_runs_once
             recurring::recurring_events_continue_after_the_clock_was_a_year_ahead
             recurring::a_rejected_tick_does_not_block_the_later_ones
+            positions::a_transport_finds_its_positions_and_the_events_that_the_inbox_lacks
             retention::no_bus_purges_what_another_keeps_until_its_record_is_cleared
             retention::only_a_renewed_record_shortens_the_default_retention
             retention::a_brief_process_purges_when_a_purge_is_overdue

@@ -145,6 +145,10 @@ impl Receive for Counted {
     fn invalid(&self, _: &str, _: &str, reason: &str) {
         println!("a message is invalid: {reason}");
     }
+
+    fn __memory(&self) -> Option<&dyn relaybus::__private::InboxMemory> {
+        self.0.inbox.get()?.__memory()
+    }
 }
 
 impl fmt::Debug for Counted {

@@ -1,9 +1,11 @@
 //! The slow tests, which `cargo xtask release nats` runs. Each failure is tested on one and three nodes of both versions.
 
+mod edits;
 mod invalid;
 mod members;
 mod peer;
 mod permissions;
+mod recovery;
 mod servers;
 mod streams;
 
@@ -11,7 +13,7 @@ use relaybus_servers::nats::Version;
 
 use crate::contract::Factory;
 use crate::kit::Setup;
-use crate::order;
+use crate::{order, positions};
 
 macro_rules! on_every_setup {
     ($($module:ident::$case:ident)*) => {
@@ -35,6 +37,10 @@ macro_rules! on_every_setup {
 on_every_setup! {
     order::killed_members
     order::lost_pull_response
+    positions::new_consumer
+    positions::recreated_stream
+    positions::restored_database
+    positions::removed_messages
     members::a_healthy_member_never_catches_up
     members::a_frozen_member_is_replaced
     members::lost_acknowledgements_are_repeated

@@ -47,3 +47,16 @@ async fn the_listed_permissions_are_enough_and_a_missing_one_is_named() {
     site.expect(0..10).await;
     assert_eq!(site.messages("DEAD").len(), 1);
 }
+
+/// The user may acknowledge only in the second format, which the member learns from a redelivery.
+#[tokio::test(flavor = "multi_thread")]
+async fn catching_up_acknowledges_in_the_format_of_the_deliveries() {
+    let users = USERS.replace("$JS.ACK.ORDERS.>", "$JS.ACK.*.*.ORDERS.>");
+    let settings = format!("{users}\nfeature_flags {{ js_ack_fc_v2: true }}");
+    let site = Site::new(Nats::start(Version::Current, 1, &settings).unwrap(), "");
+    site.add_consumer("ack_wait", serde_json::json!(1_000_000_000));
+    send_numbers(&site.sender().await, 0..10).await;
+    site.lose_a_delivery();
+    let _member = site.join(login(&site, "receiver"), Hang::Never).await;
+    site.expect(0..10).await;
+}

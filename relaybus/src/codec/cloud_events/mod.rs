@@ -40,7 +40,8 @@ const NO_DATA: &str = "null";
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum CloudEvents {
     /// Binary mode: attributes are message headers, and the payload is the body. Decoding also accepts a message
-    /// in structured mode if its content type is `application/cloudevents+json`. This is the default.
+    /// in structured mode if its content type is `application/cloudevents+json`, or if only its body has a
+    /// `specversion`. This is the default.
     #[default]
     Binary,
     /// Structured mode: the body is one JSON document that contains the attributes, with the payload under `data`.
@@ -58,7 +59,8 @@ impl Codec for CloudEvents {
 
     fn decode(&self, message: &Message<'_>) -> Result<Envelope, Refusal> {
         // The content type decides: a document may have its attributes as headers too.
-        if structured::is_one(message) || *self == Self::Structured && !binary::is_one(message) {
+        let is_document = || *self == Self::Structured || structured::has_version(message);
+        if structured::is_one(message) || !binary::is_one(message) && is_document() {
             structured::decode(message)
         } else {
             binary::decode(message)

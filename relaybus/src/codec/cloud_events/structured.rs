@@ -77,6 +77,12 @@ pub(super) fn is_one(message: &Message<'_>) -> bool {
     media_type(message).is_some_and(|media| media.eq_ignore_ascii_case(STRUCTURED))
 }
 
+/// Whether the body looks like a document. SDKs for NATS send one without any header.
+pub(super) fn has_version(message: &Message<'_>) -> bool {
+    let document = message.text().ok().and_then(Object::read);
+    document.is_some_and(|document| document.get("specversion").is_some())
+}
+
 pub(super) fn decode(message: &Message<'_>) -> Result<Envelope, Refusal> {
     let document = Object::read(message.text()?)
         .ok_or("the message is not a CloudEvent: it has no attribute headers, and its body is not a JSON object")?;

@@ -25,6 +25,8 @@ pub enum ReportKind {
     Recurring = 8,
     /// A retention setting of a bus, or the time of the last purge. The report's time is always [`Timestamp::EPOCH`].
     Retention = 9,
+    /// How far a transport has read a destination. The report's time is always [`Timestamp::EPOCH`].
+    Position = 10,
 }
 
 /// A status or metrics record that a worker saves in the store. The combination of kind, time and name is unique.

@@ -134,6 +134,12 @@ impl Nats {
         process.wait_until(|| listens(*port))
     }
 
+    /// The folder in which a server keeps a stream's messages, without its consumers.
+    pub fn messages_folder(&self, node: usize, stream: &str) -> PathBuf {
+        let folder = format!("{node}/data/jetstream/$G/streams/{stream}/msgs");
+        self.folder.path().join(folder)
+    }
+
     /// Replaces the settings of the running servers.
     pub fn reload(&self, settings: &str) -> Result<()> {
         fs::write(self.folder.path().join("settings.conf"), settings)?;

@@ -1,0 +1,243 @@
+//! Records a group's position in the receiver's store, and compares the consumer with that record.
+//!
+//! A new consumer reads its stream from the beginning, although the inbox forgets old ids. An old consumer stays where
+//! it is when the database is restored, or when the stream loses its tail. The record reveals both.
+//!
+//! # Invariants
+//!
+//! 1. **The record is never ahead of the inbox.** It takes only the consumer's ack floor, and a message is stored before
+//!    it is acknowledged. A member that has not been reading all along first looks for messages that the inbox has
+//!    lost (`rewind`). The record may lag, because the inbox drops duplicates.
+//! 2. **A recreated stream is never skipped.** A record counts only for the stream with the same time of creation. It
+//!    covers only messages that are no newer than the stream's last one was, so a sequence number that is reused
+//!    after a lost tail is not covered either.
+//! 3. **A member writes at most once per destination and second,** and once more when it closes. It writes between
+//!    two pulls, which is usually every five seconds, and only if the position has changed.
+//!
+//! The consumer itself is never moved. That would need more permissions, and release 0.11.0 and work queues accept only
+//! a consumer that starts at the beginning. A reader acknowledges covered messages without storing them instead.
+
+use std::time::Duration;
+
+use relaybus::__private::{Escaped, InboxMemory};
+use relaybus::codec::Message;
+use relaybus::{Error, Result};
+use serde::{Deserialize, Serialize};
+use serde_json::json;
+use tokio::time::Instant;
+
+use super::consumer::{Consumer, State};
+use super::reader::Reader;
+use super::stream::Stream;
+use super::subject;
+use crate::shared::background::{lock, now, within};
+
+const MIN_INTERVAL: Duration = Duration::from_secs(1);
+/// How long the last write may delay a shutdown.
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// How far a group has read the messages of one stream that match one filter.
+#[derive(Clone, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(super) struct Record {
+    filter: String,
+    stream_created: String,
+    /// Every matching message up to this sequence number has been stored or dead-lettered.
+    pub(super) sequence: u64,
+    /// The time of the stream's last message when `sequence` was recorded, in milliseconds.
+    time: i64,
+    /// The stream can remove messages up to this sequence number without causing a report. No message is skipped for it.
+    accounted: u64,
+}
+
+impl Record {
+    pub(super) fn covers(&self, message: &Message<'_>) -> bool {
+        (message.position).is_some_and(|at| at.offset.cast_unsigned() <= self.sequence)
+            && (message.timestamp).is_some_and(|time| time.as_millis() <= self.time)
+            && subject::covers(&self.filter, &message.destination)
+    }
+}
+
+/// What a reader knows about the records of its stream.
+#[derive(Default)]
+pub(super) struct Position {
+    /// The group's records for every filter that it has used.
+    records: Vec<Record>,
+    /// The record for this filter, as this member last read or wrote it.
+    stored: Option<Record>,
+    /// The record that this member has computed last, even if it could not write it.
+    latest: Option<Record>,
+    /// Whether this member has been reading without a failure since it last compared the consumer with the inbox.
+    pub(super) is_verified: bool,
+    compared_at: Option<Instant>,
+    has_loaded: bool,
+    has_warned: bool,
+}
+
+impl Position {
+    /// Whether the group has stored this message before.
+    pub(super) fn covers(&self, message: &Message<'_>) -> bool {
+        self.records.iter().any(|record| record.covers(message))
+    }
+
+    pub(super) fn is_due(&self) -> bool {
+        !(self.is_verified && self.is_recent())
+    }
+
+    fn is_recent(&self) -> bool {
+        (self.compared_at).is_some_and(|at| now() - at < MIN_INTERVAL)
+    }
+
+    fn warn_once(&mut self, error: &Error) {
+        if !std::mem::replace(&mut self.has_warned, true) {
+            tracing::warn!(
+                error = %Escaped(error),
+                "could not record the group's position in NATS, so a new consumer would repeat old events: let this service's role read and write the reports"
+            );
+        }
+    }
+}
+
+impl Reader {
+    /// Stores the acknowledged messages that the inbox has lost, and advances the record. Returns whether the consumer
+    /// may be pulled. It may not while it is ahead of its stream, because the server skips the next messages.
+    pub(super) async fn reconcile(&mut self, state: &State, stream: &Stream) -> Result<bool> {
+        let inbox = self.inbox.clone();
+        let mut may_pull = true;
+        if let Some(memory) = inbox.__memory()
+            && let Some(records) = self.load(memory).await?
+        {
+            // The stream may have been recreated between the two requests for `state` and `stream`.
+            (self.consumer.check_same(&self.connection, &state.progress)).await?;
+            may_pull = state.progress.range.1 <= stream.last;
+            self.position.is_verified &= may_pull;
+            self.compare(memory, records, state, stream).await?;
+        }
+        (self.position.is_verified, self.position.compared_at) = (may_pull, Some(now()));
+        Ok(may_pull)
+    }
+
+    /// Records what was stored since the last pull began.
+    pub(super) async fn record_at_close(&mut self) {
+        if !self.position.is_verified || self.inbox.__memory().is_none() {
+            return;
+        }
+        self.position.compared_at = None;
+        let recording = async {
+            let state = self.consumer.state(&self.connection).await.ok()??;
+            let stream = self.connection.stream(&self.consumer.stream).await.ok()?;
+            self.reconcile(&state, &stream).await.ok()
+        };
+        within(CLOSE_TIMEOUT, recording).await;
+    }
+
+    /// Returns `None` if this service's role has no access to the records.
+    async fn load(&mut self, memory: &dyn InboxMemory) -> Result<Option<Vec<Record>>> {
+        match memory.positions(&self.scope()).await {
+            Ok(found) => {
+                self.position.has_loaded = true;
+                let parse = |one| serde_json::from_value(one).ok();
+                Ok(Some(found.into_iter().filter_map(parse).collect()))
+            }
+            // Later, such an error can also mean that the database is being restored.
+            Err(
+                error @ Error::Store {
+                    retryable: false, ..
+                },
+            ) if !self.position.has_loaded => {
+                self.position.warn_once(&error);
+                Ok(None)
+            }
+            Err(error) => Err(error),
+        }
+    }
+
+    async fn compare(
+        &mut self,
+        memory: &dyn InboxMemory,
+        mut records: Vec<Record>,
+        state: &State,
+        stream: &Stream,
+    ) -> Result<()> {
+        let (filter, position) = (self.consumer.subject.clone(), &mut self.position);
+        let stored = records.iter().find(|one| one.filter == filter).cloned();
+        let is_current = |record: &Record| record.stream_created == stream.created;
+        let own = stored.clone().filter(is_current);
+        records.retain(is_current);
+        position.records = records;
+        position.latest = position.latest.take().filter(is_current);
+        let (floor, mut rewound) = ((state.progress.range.0 - 1).min(stream.last), None);
+        // Without any record, the consumer is one of release 0.11.0 or the database is new, so the floor is the start.
+        if stored != position.stored || stored.is_some() && !position.is_verified {
+            // If the database went back while this member was reading, newer events hide the gap that it left.
+            let recorded = own.as_ref().map_or(0, |own| own.sequence);
+            let undone = (position.stored.as_ref())
+                .filter(|known| is_current(known) && known.sequence > recorded)
+                .map(|known| known.sequence);
+            let passed = match state.progress.unacknowledged {
+                0 => state.progress.range.1.min(stream.last),
+                _ => floor,
+            };
+            rewound = (self.rewind(memory, own.as_ref(), undone, passed)).await?;
+        }
+        // The floor of a new consumer has passed the messages that the stream had already removed.
+        let is_floor_read =
+            state.progress.deliveries > 0 && rewound.is_none_or(|start| start > stream.first);
+        let accounted = self.account(state, stream, if is_floor_read { floor } else { 0 });
+        let (sequence, time) = match own.filter(|own| own.sequence >= floor) {
+            Some(own) => (own.sequence, own.time),
+            None => (floor, stream.last_time),
+        };
+        let latest = Record {
+            filter,
+            stream_created: stream.created.clone(),
+            sequence,
+            time,
+            accounted,
+        };
+        self.position.stored = stored;
+        if self.position.stored.as_ref() != Some(&latest) && !self.position.is_recent() {
+            let scope = self.scope();
+            match (memory.save_position(&scope, &latest.filter, json!(latest))).await {
+                Ok(()) => self.position.stored = Some(latest.clone()),
+                Err(error) => self.position.warn_once(&error),
+            }
+        }
+        self.position.latest = Some(latest);
+        Ok(())
+    }
+
+    /// Reports the messages after `floor` that the stream has removed unread. Returns the new `accounted`.
+    fn account(&self, state: &State, stream: &Stream, floor: u64) -> u64 {
+        let (subject, position) = (&self.consumer.subject, &self.position);
+        let records = position.records.iter().chain(&position.latest);
+        let read = records
+            .filter(|record| subject::covers(&record.filter, subject))
+            .map(|record| record.sequence.max(record.accounted).max(floor))
+            .max();
+        let removed = stream.first.saturating_sub(1);
+        if let Some(read) = read.filter(|read| *read < removed && !stream.is_work_queue()) {
+            // The server does not say which subjects the removed messages had.
+            let is_certain = stream.has_only(subject);
+            let loss = format!(
+                "the stream `{}` has removed the messages {} to {removed} before `{subject}` was read, so their events {} lost: raise the stream's limits, and send them again",
+                stream.name,
+                read + 1,
+                if is_certain { "are" } else { "may be" }
+            );
+            if is_certain || state.undelivered > 0 {
+                tracing::error!("{loss}", loss = Escaped(&loss));
+                lock(&self.status).loss = Some((loss, now()));
+            } else if !position.is_verified {
+                tracing::warn!("{loss}", loss = Escaped(&loss));
+            }
+        }
+        let idle = state.is_drained().then_some(stream.last);
+        read.max(idle).unwrap_or(floor).max(removed)
+    }
+
+    fn scope(&self) -> String {
+        let Consumer { group, stream, .. } = &self.consumer;
+        format!("{group} {stream} {}", self.connection.options.name)
+    }
+}

@@ -1,0 +1,93 @@
+//! A bus that receives from NATS, with a database that outlives it.
+
+use std::ops::Range;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use relaybus::bus::{RelayBusBuilder, RetentionOptions};
+use relaybus::clock::Timestamp;
+use relaybus::store::{EventStore, PurgeRequest};
+use relaybus::{Handler, MemoryStore, RelayBus};
+use relaybus_transports::nats::NatsTransport;
+
+use crate::kit::{SUBJECT, Site, numbered, until};
+
+/// A store, and the ids of the events that were handled with it.
+#[derive(Clone, Default)]
+pub(crate) struct Database {
+    pub(crate) store: MemoryStore,
+    handled: Arc<Mutex<Vec<String>>>,
+    /// Whether every message is older than the retention.
+    pub(crate) has_short_retention: bool,
+}
+
+pub(crate) struct Service {
+    pub(crate) bus: RelayBus<MemoryStore>,
+    pub(crate) transport: NatsTransport,
+}
+
+impl Database {
+    pub(crate) fn bus(&self) -> RelayBusBuilder<MemoryStore> {
+        let handled = self.handled.clone();
+        let handler = Handler::raw("list", [numbered(0).event_type], move |event, _| {
+            handled.lock().unwrap().push(event.id.to_string());
+            async {}
+        });
+        let bus = RelayBus::builder(self.store.clone()).handler(handler);
+        if self.has_short_retention {
+            return bus.retention(RetentionOptions::default().completed(Duration::from_millis(1)));
+        }
+        bus
+    }
+
+    pub(crate) async fn start(&self, site: &Site, destination: &str) -> Service {
+        let transport = site.options().build().unwrap();
+        let bus = self.bus().transport(Arc::new(transport.clone()));
+        let bus = bus.receive_from("nats", [destination]).build().unwrap();
+        bus.start().await.unwrap();
+        Service { bus, transport }
+    }
+
+    /// Runs a service until the consumer has nothing left and exactly these further events are handled, in order.
+    pub(crate) async fn run(&self, site: &Site, numbers: Range<usize>) {
+        let service = self.start(site, SUBJECT).await;
+        self.expect(site, &service, numbers).await;
+        service.bus.stop().await.unwrap();
+    }
+
+    pub(crate) async fn expect(
+        &self,
+        site: &Site,
+        service: &Service,
+        numbers: impl IntoIterator<Item = usize>,
+    ) {
+        site.until_acknowledged().await;
+        // A member pulls only after it has compared the consumer with the inbox.
+        until("the member pulls", || site.consumer()["num_waiting"] != 0).await;
+        self.expect_handled(service, numbers).await;
+    }
+
+    pub(crate) async fn expect_handled(
+        &self,
+        service: &Service,
+        numbers: impl IntoIterator<Item = usize>,
+    ) {
+        service.bus.drain().await.unwrap();
+        let expected: Vec<String> = numbers.into_iter().map(|one| format!("e{one}")).collect();
+        assert_eq!(std::mem::take(&mut *self.handled.lock().unwrap()), expected);
+    }
+
+    pub(crate) async fn until_handled(&self, count: usize) {
+        until("the events are handled", || {
+            self.handled.lock().unwrap().len() >= count
+        })
+        .await;
+    }
+
+    /// Deletes the completed events, as retention does.
+    pub(crate) async fn forget(&self) {
+        let mut request = PurgeRequest::new(1000);
+        request.completed_before = Some(Timestamp::MAX);
+        self.store.purge(&request).await.unwrap();
+    }
+}

@@ -1,0 +1,85 @@
+//! Keeps the transports' positions among the store's reports, and looks up received events.
+
+use futures_util::future::BoxFuture;
+use serde_json::Value;
+
+use crate::clock::Timestamp;
+use crate::engine::Engine;
+use crate::envelope::Envelope;
+use crate::error::{Error, Result};
+use crate::event::{EventId, EventType};
+use crate::reports::{ALWAYS, report};
+use crate::store::operate::{AdminStore, EventSearch, Existing, ReportKind};
+use crate::store::{EventStore, MAX_PAGE, NewEvent, stable_hash};
+use crate::transport::memory::{InboxMemory, Presence};
+
+/// More than any store has, because there is one position per group and destination.
+const MAX_POSITIONS: usize = 100_000;
+
+impl InboxMemory for Engine {
+    fn positions<'a>(&'a self, scope: &'a str) -> BoxFuture<'a, Result<Vec<Value>>> {
+        Box::pin(async move {
+            let (store, prefix) = (self.admin_store()?, hashed(scope));
+            let all = (store.reports(ReportKind::Position, ALWAYS, MAX_POSITIONS)).await?;
+            let own = all.iter().filter(|one| one.name.starts_with(&prefix));
+            Ok(own
+                .filter_map(|one| serde_json::from_str(&one.body).ok())
+                .collect())
+        })
+    }
+
+    fn save_position<'a>(
+        &'a self,
+        scope: &'a str,
+        name: &'a str,
+        position: Value,
+    ) -> BoxFuture<'a, Result<()>> {
+        Box::pin(async move {
+            let name = hashed(scope) + &hashed(name);
+            let one = report(ReportKind::Position, Timestamp::EPOCH, &name, &position);
+            (self.admin_store()?.put_reports(&[one], Existing::Replace)).await
+        })
+    }
+
+    fn look_up(&self, events: Vec<(Envelope, Timestamp)>) -> BoxFuture<'_, Result<Vec<Presence>>> {
+        Box::pin(async move {
+            let types: Vec<&EventType> = events.iter().map(|(one, _)| &one.event_type).collect();
+            let (elsewhere, now) = (self.unhandled_types(&types).await?, self.now());
+            let accepted: Vec<(Option<NewEvent>, Timestamp)> = events
+                .into_iter()
+                .map(|(event, at)| (self.accept(event, now, &elsewhere).ok().flatten(), at))
+                .collect();
+            let ids: Vec<EventId> = (accepted.iter().filter_map(|(event, _)| event.as_ref()))
+                .flat_map(|event| event.alias.iter().chain([&event.envelope.id]).cloned())
+                .collect();
+            let (store, mut stored) = (self.admin_store()?, Vec::new());
+            for ids in ids.chunks(MAX_PAGE) {
+                stored.extend(store.events(EventSearch::Ids(ids), MAX_PAGE).await?.items);
+            }
+            // Read last, so that a purge during the lookup cannot make an event look missing.
+            let now = self.asked_now().await?;
+            let horizon = self.agreed_retention(now).await?.completed_before(now);
+            let presence = |(event, at): &(Option<NewEvent>, Timestamp)| match event {
+                None => Presence::Ignored,
+                Some(_) if horizon.is_some_and(|horizon| *at <= horizon) => Presence::Expired,
+                Some(event) if stored.iter().any(|one| event.is_stored_as(&one.envelope)) => {
+                    Presence::Stored
+                }
+                Some(_) => Presence::Missing,
+            };
+            Ok(accepted.iter().map(presence).collect())
+        })
+    }
+}
+
+impl Engine {
+    fn admin_store(&self) -> Result<&dyn AdminStore> {
+        let message = "the store cannot keep a transport's position: implement `AdminStore` for it";
+        (self.store.operate()).ok_or_else(|| Error::store(message, None))
+    }
+}
+
+/// A report's name must be short and in ASCII. Names are stored, so this format never changes.
+fn hashed(text: &str) -> String {
+    format!("{:016x}", stable_hash(text))
+}
