@@ -101,6 +101,17 @@ pub(super) fn failed(engine: &Engine, failure: &PendingFailure) {
     } else {
         engine.delivery_finished(&attempt.event.id);
         log_attempt!(warn, attempt, error = %Escaped(&error.message), "delivery dead-lettered");
+        let settlement = &failure.settlement;
+        if settlement.may_park
+            && settlement.lease.key.is_some()
+            && spec.is_some_and(|spec| spec.parks())
+        {
+            log_attempt!(
+                warn,
+                attempt,
+                "the key's later events wait until this delivery is requeued or discarded: `relaybus status` shows how"
+            );
+        }
         let report = DeliveryDead { attempt, error };
         observers.call(Interest::DELIVERY, |observer| {
             observer.delivery_dead(&report)

@@ -68,6 +68,7 @@ async fn the_span_and_the_log_lines_of_an_attempt_have_the_same_fields() {
             "delivery dead-lettered{second} error=the mail server is down"
         )]
     );
+    assert_eq!(log.with("the key's later events wait").len(), 1);
 }
 
 #[consumer(Placed, id = "sales.add", transactional)]
@@ -148,6 +149,7 @@ async fn an_event_without_a_key_is_logged_without_a_key_field() {
     bus.drain().await.unwrap();
     let expected = "delivery dead-lettered handler=notes event_type=note.v1 event_id=e-1 attempt=1 correlation_id=e-1 error=no";
     assert_eq!(log.with("delivery dead-lettered"), [expected]);
+    assert_eq!(log.with("the key's later events wait"), [""; 0]);
 }
 
 #[consumer(Placed, id = "sales.reject", batch = 10)]
