@@ -2,6 +2,12 @@
 
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
+#[cfg(any(feature = "kafka", feature = "nats", feature = "rabbitmq"))]
+#[path = "../../src/broker.rs"]
+mod broker;
+#[cfg(any(feature = "kafka", feature = "nats", feature = "rabbitmq"))]
+mod kills;
+
 use std::path::PathBuf;
 use std::process::Command;
 use std::sync::Arc;
@@ -54,28 +60,32 @@ fn both_services_record_every_order_as_shipped_or_cancelled() {
     }
 }
 
+// Each broker has one test, because two runs at once would join the same groups and take each other's events.
+
+/// Kafka gets one round of kills, because it takes 20 s to notice a killed member.
 #[cfg(feature = "kafka")]
 #[test]
-fn two_processes_talk_through_kafka() {
+fn the_services_talk_through_kafka_and_survive_kills() {
     let brokers = relaybus_servers::kafka::SERVICE.shared().unwrap();
-    assert_eq!(
-        run(&["--broker", &format!("kafka://{brokers}"), "12"]).unwrap(),
-        TWELVE_ORDERS
-    );
+    let url = format!("kafka://{brokers}");
+    assert_eq!(run(&["--broker", &url, "12"]).unwrap(), TWELVE_ORDERS);
+    kills::assert_each_event_is_applied_once_in_order(&url, 1);
 }
 
 #[cfg(feature = "nats")]
 #[test]
-fn two_processes_talk_through_nats() {
+fn the_services_talk_through_nats_and_survive_kills() {
     let url = relaybus_servers::nats::SERVICE.shared().unwrap();
     assert_eq!(run(&["--broker", &url, "12"]).unwrap(), TWELVE_ORDERS);
+    kills::assert_each_event_is_applied_once_in_order(&url, 2);
 }
 
 #[cfg(feature = "rabbitmq")]
 #[test]
-fn two_processes_talk_through_rabbitmq() {
+fn the_services_talk_through_rabbitmq_and_survive_kills() {
     let url = relaybus_servers::rabbitmq::SERVICE.shared().unwrap();
     assert_eq!(run(&["12", "--broker", &url]).unwrap(), TWELVE_ORDERS);
+    kills::assert_each_event_is_applied_once_in_order(&url, 2);
     let stderr = run(&["--broker", "amqp://127.0.0.1:1"]).unwrap_err();
     assert!(
         stderr.contains("cannot connect to RabbitMQ at `127.0.0.1:1`"),
