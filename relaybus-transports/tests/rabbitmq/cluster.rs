@@ -13,6 +13,7 @@ use relaybus_testing::transport_suite::kit::{Listener, send_all};
 use relaybus_transports::rabbitmq::RabbitMqTransport;
 use tokio::net::{TcpListener, TcpStream};
 
+use crate::member_process::MemberProcess;
 use crate::moving::{OldGroup, OldMode};
 use crate::ordering::{assert_all_arrive_in_order, blocked_group};
 use crate::rig::*;
@@ -126,30 +127,27 @@ async fn a_classic_queue_on_a_stopped_node_is_an_outage(nodes: &mut [RabbitMq; 3
     assert_eq!(healthy.take(&healthy.queue(".dead"), 1).await[0].data, b"?");
 }
 
-/// The broker sees what it sees of a `kill -9`: a connection that ends after one of its requests, without a close. The
+/// The proxy stops a member's connection after one of its requests, and the member's process then gets a `kill -9`. The
 /// first marker is the name of the successor, and the second is that of the connection that empties the old queue.
+/// That connection needs about 28 requests, so the last kills come after the move.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_move_survives_a_kill_after_each_request() {
-    let steps = [(".ordered", 14), ("old queue", 20)]
+    let steps = [(".ordered", 14), ("old queue", 32)]
         .into_iter()
         .flat_map(|(marker, requests)| (0..requests).map(move |request| (marker, request)));
     let kill_after = async |(marker, request)| {
         let group = OldGroup::new(Rig::new(), OldMode::Default).await;
         group.send(30).await;
         group.rig.proxy.go_silent(marker, request, true);
-        let living = async {
-            let _member = group.member().await;
-            std::future::pending::<()>().await;
-        };
-        let killing =
-            Wait::at_most(PATIENCE)
-                .every(SOON)
-                .until("the request is made", async || {
-                    group.send(1).await;
-                    group.rig.proxy.silenced() > 0
-                });
-        tokio::select! { () = living => {}, () = killing => {} }
-        group.rig.proxy.cut();
+        let member = MemberProcess::start(&group.rig);
+        Wait::at_most(PATIENCE)
+            .every(SOON)
+            .until("the request is made", async || {
+                group.send(1).await;
+                group.rig.proxy.silenced() > 0
+            })
+            .await;
+        member.kill(&group.heard).await;
         let _next = group.member().await;
         group.send_until_moved().await;
         group.assert_all_arrive_in_order().await;

@@ -12,6 +12,7 @@ mod faults;
 mod flat_json;
 mod foreign_topology;
 mod logs;
+mod member_process;
 mod moving;
 mod ordering;
 mod rebinding;

@@ -28,7 +28,7 @@ pub(crate) struct OldGroup {
     pub(crate) rig: Rig,
     sender: RabbitMqTransport,
     sent: Cell<usize>,
-    heard: Listener,
+    pub(crate) heard: Listener,
 }
 
 impl OldGroup {
