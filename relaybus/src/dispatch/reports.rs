@@ -99,24 +99,30 @@ pub(super) fn failed(engine: &Engine, failure: &PendingFailure) {
             observer.retry_scheduled(&report)
         });
     } else {
-        engine.delivery_finished(&attempt.event.id);
-        log_attempt!(warn, attempt, error = %Escaped(&error.message), "delivery dead-lettered");
-        let settlement = &failure.settlement;
-        if settlement.may_park
-            && settlement.lease.key.is_some()
-            && spec.is_some_and(|spec| spec.parks())
-        {
-            log_attempt!(
-                warn,
-                attempt,
-                "the key's later events wait until this delivery is requeued or discarded: `relaybus status` shows how"
-            );
-        }
-        let report = DeliveryDead { attempt, error };
-        observers.call(Interest::DELIVERY, |observer| {
-            observer.delivery_dead(&report)
-        });
+        dead_lettered(engine, failure, error);
     }
+}
+
+fn dead_lettered(engine: &Engine, failure: &PendingFailure, error: &ErrorInfo) {
+    let attempt = failure.info();
+    let spec = engine.handlers.by_id.get(attempt.handler);
+    engine.delivery_finished(&attempt.event.id);
+    log_attempt!(warn, attempt, error = %Escaped(&error.message), "delivery dead-lettered");
+    let settlement = &failure.settlement;
+    if settlement.may_park
+        && settlement.lease.key.is_some()
+        && spec.is_some_and(|spec| spec.parks())
+    {
+        log_attempt!(
+            warn,
+            attempt,
+            "the key's later events wait until this delivery is requeued or discarded: `relaybus status` shows how"
+        );
+    }
+    let report = DeliveryDead { attempt, error };
+    engine.observers.call(Interest::DELIVERY, |observer| {
+        observer.delivery_dead(&report)
+    });
 }
 
 /// Observers learn of every transaction that a handler could not use. The log repeats a failure to open one at a
