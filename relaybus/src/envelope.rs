@@ -9,6 +9,10 @@ use crate::headers::Headers;
 
 /// The default service name that is recorded on published events.
 pub const DEFAULT_SOURCE: &str = "relaybus";
+/// The default source of the SQL function `relaybus_publish`.
+pub(crate) const SQL_SOURCE: &str = "sql";
+/// Marks a received event that was stored without a delivery, so that no route adopts it.
+pub(crate) const RECEIVED_HEADER: &str = "relaybus-received";
 
 /// The JSON text of a payload, byte for byte as its producer serialized it. Cloning is cheap.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -38,7 +38,7 @@ pub(crate) struct Adoption {
     pub(crate) committed: BTreeSet<u64>,
     /// The source of the handler's bus, whose events a route may send.
     pub(crate) source: String,
-    /// Whether the inbox stores unrouted events of these types too, which a route must not send back.
+    /// Whether release 0.11.0 stores received events of these types unrouted and unmarked, which a route must not send back.
     pub(crate) may_be_received: bool,
 }
 
@@ -64,8 +64,8 @@ impl Adoption {
             || self.takes_unrouted(event, adopters)
     }
 
-    /// Whether the event is known not to have come from a broker, whatever its source.
-    pub(super) fn is_published(&self, event: &EventSummary, adopters: &Adopters) -> bool {
+    /// Whether the event is marked if it came from a broker, so that a route need not compare its source.
+    pub(super) fn takes_any_source(&self, event: &EventSummary, adopters: &Adopters) -> bool {
         !self.may_be_received && self.takes_unrouted(event, adopters)
     }
 

@@ -16,7 +16,7 @@
 //!   A backfill can begin after that check, so a pause that changes nothing is checked again.
 //! - *The process dies.* The cursor is in the action's record, and any worker with the handler continues from there.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, HashSet};
 use std::time::Duration;
 
 use super::access::Actor;
@@ -30,7 +30,9 @@ use super::selection::BATCH;
 use super::words::time;
 use crate::clock::Timestamp;
 use crate::engine::DEFAULT_POLL_INTERVAL;
+use crate::envelope::{Envelope, RECEIVED_HEADER};
 use crate::error::{Error, Result};
+use crate::event::EventId;
 use crate::handler_id::HandlerId;
 use crate::reports::{HOUR, INTERVAL};
 use crate::store::operate::{Change, EventSearch, Pause, PauseTarget, Record};
@@ -365,26 +367,24 @@ impl Admin {
         let (erased, intact): (Vec<EventSummary>, Vec<EventSummary>) =
             missing.partition(|event| event.is_erased);
         progress.skipped += erased.len() as u64;
-        let is_certain = |event: &EventSummary| {
-            !handler.is_route() || adoption.is_some_and(|one| one.is_published(event, &adopters))
-        };
-        let (certain, doubtful): (Vec<EventSummary>, Vec<EventSummary>) =
-            intact.into_iter().partition(is_certain);
-        let [mut ids, doubtful] = [certain, doubtful]
-            .map(|events| Vec::from_iter(events.into_iter().map(|event| event.id)));
-        if !doubtful.is_empty() {
-            let events = self
-                .store()?
-                .events(EventSearch::Ids(&doubtful), doubtful.len())
-                .await?;
-            let envelopes = events.items.into_iter().map(|event| event.envelope);
-            let published = envelopes.filter(|event| {
-                progress
-                    .sources
-                    .iter()
-                    .any(|source| **source == *event.source)
-            });
-            ids.extend(published.map(|event| event.id));
+        let mut ids = Vec::from_iter(intact.iter().map(|event| event.id.clone()));
+        if handler.is_route() && !ids.is_empty() {
+            let of_any_source: HashSet<&EventId> = intact
+                .iter()
+                .filter(|event| adoption.is_some_and(|one| one.takes_any_source(event, &adopters)))
+                .map(|event| &event.id)
+                .collect();
+            let is_published = |event: &Envelope| {
+                let has_source = |source: &String| **source == *event.source;
+                event.headers.get(RECEIVED_HEADER).is_none()
+                    && (of_any_source.contains(&event.id)
+                        || progress.sources.iter().any(has_source))
+            };
+            let events = self.store()?.events(EventSearch::Ids(&ids), ids.len());
+            let envelopes = events.await?.items.into_iter().map(|event| event.envelope);
+            let published = envelopes.filter(|event| is_published(event));
+            let published: HashSet<EventId> = published.map(|event| event.id.clone()).collect();
+            ids.retain(|id| published.contains(id));
         }
         let change = SubscriptionChange::Deliver(handler.clone(), ids);
         Ok(NextChange::Subscription(change))

@@ -17,7 +17,7 @@ use super::guarded::guarded;
 use super::outcome::Ending;
 use super::work::{Progress, Runner};
 use crate::engine::{Kind, RouteTarget};
-use crate::envelope::{DEFAULT_SOURCE, Envelope};
+use crate::envelope::{DEFAULT_SOURCE, Envelope, SQL_SOURCE};
 use crate::error::Error;
 use crate::escaped::Escaped;
 use crate::observe::{Interest, TransportSent};
@@ -25,9 +25,6 @@ use crate::panics::lock;
 use crate::store::{Claimed, original_id};
 use crate::trace::TraceSpan;
 use crate::transport::SendRequest;
-
-/// The default source of the SQL function `relaybus_publish`.
-const SQL_SOURCE: &str = "sql";
 
 pub(super) async fn send(
     runner: &Runner<'_>,

@@ -8,7 +8,7 @@ use futures_util::future::BoxFuture;
 
 use crate::clock::Timestamp;
 use crate::engine::{Appending, Engine, Known, MAX_WARNED_TYPES, Origin};
-use crate::envelope::{Envelope, check_storable};
+use crate::envelope::{DEFAULT_SOURCE, Envelope, RECEIVED_HEADER, SQL_SOURCE, check_storable};
 use crate::error::{Error, Result};
 use crate::escaped::Escaped;
 use crate::event::{EventId, EventType, OrderingKey};
@@ -186,16 +186,23 @@ impl Engine {
             if !is_kept {
                 return Ok(None);
             }
+            event.headers = event.headers.with([(RECEIVED_HEADER, "true")])?;
         }
         if self.options.keys_from_payloads {
             let is_handled_here = !self.handlers.local_of(&event.event_type).is_empty();
             self.handlers.payload_keys.fill(&mut event, is_handled_here);
         }
+        let unnamed_source = match event.source.strip_prefix(&*self.options.source) {
+            Some("") => Some(DEFAULT_SOURCE),
+            Some(rest) if rest.strip_prefix('/') == Some(SQL_SOURCE) => Some(SQL_SOURCE),
+            _ => None,
+        };
         let formerly = self.handlers.former_names(&event.event_type);
         let other_names = self.handlers.other_names(&event.event_type).to_vec();
         let mut event = NewEvent::new(event, Arc::default(), now);
         event.other_names = other_names;
         event.is_received = true;
+        event.unnamed_source = unnamed_source;
         event.formerly = formerly;
         event.allow_alias();
         Ok(Some(event))

@@ -87,6 +87,8 @@ pub struct NewEvent {
     pub alias: Option<EventId>,
     /// Whether the event came from a broker.
     pub(crate) is_received: bool,
+    /// The default source that a route of this service replaces with the source of this received event.
+    pub(crate) unnamed_source: Option<&'static str>,
     /// Former names of the event's type, whose subscribers get a delivery too.
     pub(crate) formerly: &'static [EventType],
 }
@@ -121,6 +123,7 @@ impl NewEvent {
             other_names: Vec::new(),
             alias: None,
             is_received: false,
+            unnamed_source: None,
             formerly: &[],
         }
     }

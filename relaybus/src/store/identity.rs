@@ -7,7 +7,7 @@
 //! | --- | --- |
 //! | The alias | A duplicate of the event under the alias |
 //! | The id, from the same source | A duplicate, or a conflict if the types differ |
-//! | The id and the type, from before the service named its source | A duplicate, unless it was received |
+//! | The id and the type, from before the service named its source | A duplicate, unless it was received from another service |
 //! | The id, from another source | New, and stored under the alias |
 //! | Neither | New, and stored under the id |
 //!
@@ -127,8 +127,10 @@ impl NewEvent {
 
     /// Whether the store has this event as `stored`, under its id or its alias.
     pub(crate) fn is_stored_as(&self, stored: &Envelope) -> bool {
+        let copy = StoredCopy::of(stored);
         self.alias.as_ref() == Some(&stored.id)
-            || self.envelope.id == stored.id && !is_another(&self.envelope, &StoredCopy::of(stored))
+            || self.envelope.id == stored.id
+                && (!is_another(&self.envelope, &copy) || self.repeats_unnamed(&copy))
     }
 
     /// Whether one service published both events, once with its name and once with the default source.
@@ -136,9 +138,12 @@ impl NewEvent {
         let event = &self.envelope;
         // A stored event with a name may have been received from another service, so the payloads must agree too.
         let is_copy = || is_same_json(event.payload.as_str(), stored.payload);
-        !self.is_received
-            && event.event_type == stored.event_type
-            && (stored.source == DEFAULT_SOURCE || &*event.source == DEFAULT_SOURCE && is_copy())
+        let is_same_service = if self.is_received {
+            self.unnamed_source == Some(stored.source)
+        } else {
+            stored.source == DEFAULT_SOURCE || &*event.source == DEFAULT_SOURCE && is_copy()
+        };
+        is_same_service && event.event_type == stored.event_type
     }
 
     /// Gives the event an alias, from what tells it apart from other events with its id.

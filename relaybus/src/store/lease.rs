@@ -281,8 +281,8 @@ pub struct Lease {
     pub event_id: EventId,
     /// The handler that receives the delivery.
     pub handler: HandlerId,
-    /// The key that orders the delivery. This is the event's key, or `None` if the event has no key or is exempt from
-    /// ordering, as a delayed event is by default.
+    /// The key that orders the delivery. This is the event's key, or `None` if the event has no key, or is delayed
+    /// and has not yet joined its key.
     pub key: Option<OrderingKey>,
     /// The store's internal sequence number for the delivery or its event.
     pub position: i64,

@@ -69,7 +69,7 @@ impl Received {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ReceiveOutcome {
     /// The event was stored, with one delivery for each handler of this bus and each subscribed handler. An event that has
-    /// no handler is stored too if another version of its type has one, so that a backfill can deliver it.
+    /// no handler is stored too if another version of its type has one, or if the service has no handler yet.
     Accepted,
     /// An event with this source and id was already stored.
     Duplicate,

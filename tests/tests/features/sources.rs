@@ -5,6 +5,7 @@ use std::sync::{Arc, Mutex};
 use relaybus::clock::Timestamp;
 use relaybus::codec::{Codec, Message, PlainJson, fixed, from_header};
 use relaybus::store::EventStore;
+use relaybus::transport::ReceiveOutcome;
 use relaybus::{Envelope, Event, Handler, RelayBus, Route};
 use relaybus_testing::InMemoryTransport;
 use relaybus_tests::database::TestDatabase;
@@ -40,6 +41,14 @@ pub(crate) async fn a_route_sends_unnamed_events_under_its_own_source(database: 
             ("import", "import")
         ]
     );
+
+    // A service may receive from a destination that it sends to.
+    let receiver = RelayBus::builder(database.open().await).source("accounts");
+    let receiver = receiver.build().unwrap();
+    for event in sent {
+        let outcome = receiver.receive(event).await.unwrap();
+        assert_eq!(outcome, ReceiveOutcome::Duplicate);
+    }
 }
 
 pub(crate) async fn naming_a_source_makes_no_old_id_new(database: &TestDatabase) {

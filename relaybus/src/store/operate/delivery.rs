@@ -20,8 +20,8 @@ pub struct Delivery {
     pub id: DeliveryId,
     /// The type of the delivered event.
     pub event_type: EventType,
-    /// The key that orders the delivery, or `None` if the event has no key or is exempt from ordering, as a delayed
-    /// event is by default.
+    /// The key that orders the delivery, or `None` if the event has no key, or is delayed and has not yet joined
+    /// its key.
     pub key: Option<OrderingKey>,
     /// The status of the delivery. A worker can claim several deliveries with the same key at once. In that case, the
     /// store may report only the first as processing and the others as pending.

@@ -2,6 +2,7 @@
 
 use relaybus::admin::NeedKind;
 use relaybus::event::{EventId, EventType, RawPayload};
+use relaybus::transport::ReceiveOutcome;
 use relaybus::{Envelope, Route};
 
 use super::{PLACED, SHIPPED, Service, recording, started};
@@ -65,15 +66,6 @@ async fn a_new_route_adopts_published_events_but_no_received_ones() {
         let mut expected = vec![own.publish_detached(placed("o", 1)).await.unwrap().id];
         if handles_another_version {
             service.subscribe("h", &["order.placed.v2"]).await;
-            let (id, payload) = (EventId::new("r").unwrap(), RawPayload::stored("{}"));
-            let event = Envelope::new(
-                id,
-                EventType::from_static(PLACED),
-                "elsewhere",
-                payload,
-                start_time(),
-            );
-            own.receive(event).await.unwrap();
         } else {
             expected.push(
                 service
@@ -84,6 +76,15 @@ async fn a_new_route_adopts_published_events_but_no_received_ones() {
                     .id,
             );
         }
+        let (id, payload) = (EventId::new("r").unwrap(), RawPayload::stored("{}"));
+        let event = Envelope::new(
+            id,
+            EventType::from_static(PLACED),
+            "elsewhere",
+            payload,
+            start_time(),
+        );
+        assert_eq!(own.receive(event).await.unwrap(), ReceiveOutcome::Accepted);
         let relay = service
             .builder()
             .source("orders")
