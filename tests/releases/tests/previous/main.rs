@@ -163,7 +163,11 @@ async fn upgrade_and_roll_back<S: EventStore + Clone>(url: &str, open: impl Asyn
     new.stop().await.unwrap();
     old.stop().await;
     traffic.publish_round().await;
-    traffic.new = None;
+    let publisher = traffic.new.take().unwrap();
+    for account in (0..ACCOUNTS).map(|account| format!("delayed {account}")) {
+        let publish = publisher.publish_detached(Changed { account, round: 0 });
+        publish.delay("100ms").await.unwrap();
+    }
     let replacement = Process::start(&["publish", url]);
     std::mem::replace(&mut traffic.old, replacement)
         .stop()
@@ -200,8 +204,10 @@ async fn check_journal(store: impl EventStore, rounds: u64) {
         applied.entry(entry.journal).or_default().push(entry.round);
         workers.insert(entry.worker);
     }
+    let delayed = (0..ACCOUNTS).map(|account| (format!("journal of delayed {account}"), vec![0]));
     let published: BTreeMap<String, Vec<u64>> = (0..ACCOUNTS)
         .map(|account| (format!("journal of {account}"), (0..rounds).collect()))
+        .chain(delayed)
         .collect();
     assert_eq!(applied, published);
     assert_eq!(
