@@ -139,6 +139,7 @@ async fn run<S: EventStore>(
     }
     let mut builder = RelayBus::builder(store)
         .setup_store(false)
+        .durable_subscriptions(true) // Releases before 0.12.0 do not subscribe by default.
         .dispatcher(options.enabled(role == "work"))
         .retry(RetryPolicy {
             initial_delay: REPEAT_DELAY,
