@@ -9,8 +9,6 @@ mod admin_store;
 #[cfg(any(feature = "mongodb-any-bson", feature = "postgres", feature = "sqlite"))]
 mod background;
 #[cfg(any(feature = "mongodb-any-bson", feature = "postgres", feature = "sqlite"))]
-mod delegate;
-#[cfg(any(feature = "mongodb-any-bson", feature = "postgres", feature = "sqlite"))]
 mod ids;
 #[cfg(any(feature = "mongodb-any-bson", feature = "postgres"))]
 mod lanes;

@@ -296,8 +296,8 @@ const PARTS: &[Part] = &[
         name: "model",
         checks: "Every configuration of both lease models",
         paths: &[
-            Path("relaybus-stores/src/mongodb/lease"),
-            Path("relaybus-stores/src/postgres/lease"),
+            Path("relaybus-stores/src/mongodb/dispatch/lease"),
+            Path("relaybus-stores/src/postgres/dispatch/lease"),
             Path("tests/lease-model"),
         ],
         run: |tally| {

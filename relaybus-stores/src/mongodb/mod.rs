@@ -26,11 +26,12 @@
 //! Each race condition is documented in the private module that handles it:
 //!
 //! - `append`: duplicate ids, per-key ordering and write conflicts.
-//! - `claim`: the dispatch cycle, and how it scans for due deliveries.
-//! - `lease`: delayed commands, lost responses, bucket ownership and takeover.
-//! - `connection`: failover, commits with an unknown outcome, and abandoned transactions.
+//! - `dispatch::claim`: the dispatch cycle, and how it scans for due deliveries.
+//! - `dispatch::lease`: delayed commands, lost responses, bucket ownership and takeover.
+//! - `connection`: failover.
+//! - `transaction`: commits with an unknown outcome, and abandoned transactions.
 //! - `operate`: admin actions that run concurrently with workers, publishers or each other.
-//! - `settle`, `retention::purge`, `schema::upgrade` and `wakeups`: the races of the operation with that name.
+//! - `dispatch::settle`, `retention::purge`, `schema::upgrade` and `wakeups`: the races of the operation with that name.
 //!
 //! The `encoding::documents` module defines the document layout.
 //!
@@ -49,28 +50,26 @@
 //! | Idle worker beside other workers | 1 more per poll, for its heartbeat | |
 
 mod append;
-mod claim;
 mod connection;
+mod db;
+mod dispatch;
 mod encoding;
 mod error;
-mod inner;
-mod lease;
+mod lifecycle;
 mod operate;
 mod options;
 mod retention;
-mod scan;
 mod schema;
-mod settle;
-mod timers;
+mod transaction;
 mod wakeups;
 
 use std::fmt;
 use std::sync::Arc;
-use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use mongodb::options::ClientOptions;
 use mongodb::{Client, ClientSession, Database};
+use relaybus::Error;
 use relaybus::store::timers::{StoredTimer, TimerFound, TimerQuery, TimerWrite};
 use relaybus::store::{
     self, AppendBatch, Appended, Capabilities, Completed, EventStore, Lease, Settled, StoreFault,
@@ -79,26 +78,29 @@ use relaybus::store::{
 use relaybus::{Result, clock::Timestamp};
 
 pub use append::MAX_EVENT_BYTES;
-pub use connection::transaction::{MongoDb, MongoTransaction};
+pub use dispatch::lease::session::MongoSession;
 pub use error::driver_error;
-pub use lease::session::MongoSession;
 pub use options::{
     DEFAULT_COLLECTION_PREFIX, DEFAULT_PURGE_BATCH, DEFAULT_SILENCE_LIMIT, DEFAULT_TAKEOVER_MARGIN,
     MongoOptions,
 };
+pub use transaction::{MongoDb, MongoTransaction};
 
-use crate::background::{detach, timeout};
-use crate::delegate::delegate;
 use crate::optional_steps::Goal;
 use crate::precompile::{boxed, outlined, precompile};
-use inner::Inner;
+use append::Publisher;
+use connection::Connections;
+use db::Db;
+use dispatch::Sessions;
+use lifecycle::Lifecycle;
+use operate::Operator;
+use retention::Retention;
+use schema::Schema;
+use transaction::Transactions;
 
 /// The connection pool size of a MongoDB client that the store creates, unless the URL sets `maxPoolSize`. It is large
 /// because each write occupies a connection until a majority of the replica set has acknowledged it.
 const CONNECTIONS: u32 = 100;
-/// How long `close` waits for the MongoDB client to shut down, if the store created that client. The shutdown waits
-/// until all of the client's `ClientSession`s and cursors have been dropped.
-const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The MongoDB store. See the [module documentation](self) for its guarantees.
 ///
@@ -106,8 +108,14 @@ const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
 /// those buses stops, the store closes, and so do all of its clones.
 #[derive(Clone)]
 pub struct MongoStore {
-    inner: Arc<Inner>,
-    owns_client: bool,
+    db: Arc<Db>,
+    schema: Arc<Schema>,
+    transactions: Arc<Transactions>,
+    publisher: Arc<Publisher>,
+    retention: Arc<Retention>,
+    sessions: Arc<Sessions>,
+    operator: Arc<Operator>,
+    lifecycle: Arc<Lifecycle>,
 }
 
 impl MongoStore {
@@ -148,13 +156,60 @@ impl MongoStore {
     /// # Cancel safety
     /// If the future is dropped, the next `setup` continues.
     pub async fn complete_setup(&self) -> Result<()> {
-        boxed(self.inner.setup(Goal::Complete)).await
+        boxed(self.schema.setup(Goal::Complete)).await
     }
 
     /// Returns the database that contains the store's collections.
     #[must_use]
     pub fn db(&self) -> &Database {
-        &self.inner.server.db
+        self.db.connections.database()
+    }
+
+    fn open(options: MongoOptions, client: &Client, owns_client: bool) -> Result<Self> {
+        let named = options.database.as_ref().map(|name| client.database(name));
+        let database = named.or_else(|| client.default_database()).ok_or_else(|| {
+            Error::configuration("the MongoDB store has no database: name one in the URL, as in `mongodb://localhost/shop`, or with `MongoOptions::database`")
+        })?;
+        options.check(database.name())?;
+        let db = Arc::new(Db {
+            connections: Arc::new(Connections::new(database, &options.prefix)),
+            wakeups: Arc::default(),
+            options,
+        });
+        let transactions = Transactions::new(db.clone());
+        let schema = Arc::new(Schema::new(db.clone(), transactions.clone()));
+        let retention = Arc::new(Retention::new(db.clone()));
+        let publisher = Arc::new(Publisher::new(db.clone(), transactions.clone()));
+        let sessions = Arc::new(Sessions::new(
+            db.clone(),
+            schema.clone(),
+            transactions.clone(),
+            publisher.clone(),
+        ));
+        let operator = Arc::new(Operator::new(
+            db.clone(),
+            schema.clone(),
+            transactions.clone(),
+            publisher.clone(),
+            retention.clone(),
+            sessions.clone(),
+        ));
+        let lifecycle = Arc::new(Lifecycle::new(
+            db.clone(),
+            schema.clone(),
+            transactions.clone(),
+            owns_client,
+        ));
+        Ok(Self {
+            db,
+            schema,
+            transactions,
+            publisher,
+            retention,
+            sessions,
+            operator,
+            lifecycle,
+        })
     }
 }
 
@@ -166,10 +221,7 @@ impl MongoOptions {
     /// `RELAYBUS_CONFIGURATION` when an option is invalid, or when neither the options nor the client name a
     /// database.
     pub fn with_client(self, client: Client) -> Result<MongoStore> {
-        Ok(MongoStore {
-            inner: Arc::new(Inner::open(self, &client)?),
-            owns_client: false,
-        })
+        MongoStore::open(self, &client, false)
     }
 
     /// Creates a store with its own client, which is closed when the store closes. This call does not wait for the
@@ -196,11 +248,7 @@ impl MongoOptions {
             options
                 .max_pool_size
                 .get_or_insert(CONNECTIONS.max(options.min_pool_size.unwrap_or(0)));
-            let store = self.with_client(Client::with_options(options).map_err(of_url)?)?;
-            Ok(MongoStore {
-                owns_client: true,
-                ..store
-            })
+            MongoStore::open(self, &Client::with_options(options).map_err(of_url)?, true)
         })
     }
 }
@@ -209,7 +257,7 @@ impl fmt::Debug for MongoStore {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("MongoStore")
             .field("database", &self.db().name())
-            .field("options", &self.inner.options)
+            .field("options", &self.db.options)
             .finish_non_exhaustive()
     }
 }
@@ -221,9 +269,64 @@ impl EventStore for MongoStore {
     type Transaction = MongoTransaction;
     type Session = MongoSession;
 
-    delegate! {
-        accessors, begin, open_session, settle,
-        inspect, list_deliveries, list_events, purge, erase_payloads, unerased_events
+    fn operate(&self) -> Option<&dyn store::operate::AdminStore> {
+        Some(&*self.operator)
+    }
+
+    fn subscription_store(&self) -> Option<&dyn store::subscriptions::SubscriptionStore> {
+        Some(&*self.operator)
+    }
+
+    fn share(&self) -> Option<&store::Share> {
+        Some(self.lifecycle.share())
+    }
+
+    async fn begin(&self, options: &store::TransactionOptions) -> Result<Self::Transaction> {
+        outlined!(self.transactions.begin(options)).await
+    }
+
+    async fn open_session(&self, request: &store::SessionRequest) -> Result<Self::Session> {
+        outlined!(self.sessions.open_session(request)).await
+    }
+
+    async fn settle(
+        &self,
+        session: &mut Self::Session,
+        settlements: &[store::Settlement],
+        now: Timestamp,
+    ) -> Result<Vec<store::Settled>> {
+        outlined!(self.sessions.settle(session, settlements, now)).await
+    }
+
+    async fn inspect(&self, lease: &store::Lease) -> Result<store::LeaseState> {
+        outlined!(self.sessions.inspect(lease)).await
+    }
+
+    async fn list_deliveries(
+        &self,
+        query: &store::DeliveryQuery,
+        _: Timestamp,
+    ) -> Result<store::DeliveryPage> {
+        outlined!(self.operator.list_deliveries(query)).await
+    }
+
+    async fn list_events(&self, query: &store::EventQuery) -> Result<store::EventPage> {
+        outlined!(self.operator.list_events(query)).await
+    }
+
+    async fn purge(&self, request: &store::PurgeRequest) -> Result<store::Purged> {
+        outlined!(self.retention.purge(request)).await
+    }
+
+    async fn erase_payloads(&self, request: &store::EraseRequest<'_>) -> Result<u64> {
+        outlined!(self.retention.erase_payloads(request)).await
+    }
+
+    async fn unerased_events(
+        &self,
+        after: Option<&str>,
+    ) -> Result<store::operate::Page<relaybus::event::EventId>> {
+        outlined!(self.retention.unerased_events(after)).await
     }
 
     fn name(&self) -> &'static str {
@@ -233,13 +336,13 @@ impl EventStore for MongoStore {
     fn capabilities(&self) -> Capabilities {
         let mut capabilities = Capabilities::none();
         capabilities.durable = true;
-        capabilities.scheduling = self.inner.options.scheduling;
-        capabilities.timers = self.inner.options.timers;
+        capabilities.scheduling = self.db.options.scheduling;
+        capabilities.timers = self.db.options.timers;
         capabilities.several_processes = true;
-        capabilities.completion_history = self.inner.options.history;
+        capabilities.completion_history = self.db.options.history;
         capabilities.concurrent_writers = true;
-        capabilities.reports_commits = self.inner.options.change_streams;
-        capabilities.strictest_isolation = inner::STRICTEST;
+        capabilities.reports_commits = self.db.options.change_streams;
+        capabilities.strictest_isolation = transaction::begin::STRICTEST;
         capabilities
     }
 
@@ -264,7 +367,7 @@ impl EventStore for MongoStore {
             return error::fault_from_message(error);
         };
         let is_outage = error::is_outage(error);
-        if is_outage && self.inner.server.is_down() {
+        if is_outage && self.db.connections.is_down() {
             Some(StoreFault::Unavailable)
         } else if error::is_aborted(error) {
             Some(StoreFault::Aborted)
@@ -276,13 +379,13 @@ impl EventStore for MongoStore {
     }
 
     async fn setup(&self) -> Result<()> {
-        boxed(self.inner.setup(Goal::Usable)).await
+        boxed(self.schema.setup(Goal::Usable)).await
     }
 
     async fn verify(&self) -> Result<()> {
-        outlined!(self.inner.verify()).await?;
-        outlined!(self.inner.check_shard_keys()).await?;
-        outlined!(self.inner.require_upgraded()).await
+        outlined!(self.schema.verify()).await?;
+        outlined!(self.schema.check_shard_keys()).await?;
+        outlined!(self.schema.require_upgraded()).await
     }
 
     async fn append<'c>(
@@ -290,11 +393,11 @@ impl EventStore for MongoStore {
         session: &'c mut ClientSession,
         batch: &AppendBatch,
     ) -> Result<Appended> {
-        boxed(self.inner.append(session, batch)).await
+        boxed(self.publisher.append(session, batch)).await
     }
 
     async fn append_alone(&self, batch: &AppendBatch) -> Result<Appended> {
-        boxed(self.inner.append_alone(batch)).await
+        boxed(self.publisher.append_alone(batch)).await
     }
 
     async fn put_timer<'c>(
@@ -302,7 +405,7 @@ impl EventStore for MongoStore {
         session: &'c mut ClientSession,
         timer: &'c TimerWrite<'c>,
     ) -> Result<TimerFound> {
-        boxed(self.inner.put_timer(session, timer)).await
+        boxed(self.publisher.put_timer(session, timer)).await
     }
 
     async fn take_timers<'c>(
@@ -311,16 +414,16 @@ impl EventStore for MongoStore {
         names: &'c [&'c str],
         now: Timestamp,
     ) -> Result<Vec<StoredTimer>> {
-        boxed(self.inner.take_timers(session, names, now)).await
+        boxed(self.publisher.take_timers(session, names, now)).await
     }
 
     async fn list_timers(&self, query: &TimerQuery) -> Result<Vec<StoredTimer>> {
-        boxed(self.inner.list_timers(query)).await
+        boxed(self.publisher.list_timers(query)).await
     }
 
     async fn turn(&self, session: &mut MongoSession, request: &TurnRequest<'_>) -> Result<Turn> {
-        let turn = boxed(self.inner.turn(session, request)).await;
-        self.inner.track_session_loss(session, turn)
+        let turn = boxed(self.sessions.turn(session, request)).await;
+        self.sessions.track_session_loss(session, turn)
     }
 
     async fn complete_in(
@@ -329,7 +432,11 @@ impl EventStore for MongoStore {
         completed: &Completed,
         now: Timestamp,
     ) -> Result<Settled> {
-        outlined!(self.inner.complete_in(transaction, &completed.lease, now)).await
+        outlined!(
+            self.sessions
+                .complete_in(transaction, &completed.lease, now)
+        )
+        .await
     }
 
     async fn complete_all_in(
@@ -339,47 +446,34 @@ impl EventStore for MongoStore {
         now: Timestamp,
     ) -> Result<bool> {
         let leases: Vec<&Lease> = completed.iter().map(|one| &one.lease).collect();
-        outlined!(self.inner.complete_all_in(transaction, &leases, now)).await
+        outlined!(self.sessions.complete_all_in(transaction, &leases, now)).await
     }
 
     async fn close_session(&self, session: MongoSession, _now: Timestamp) -> Result<()> {
-        outlined!(self.inner.close_session(session)).await
+        outlined!(self.sessions.close_session(session)).await
     }
 
     async fn server_time(&self) -> Result<Option<Timestamp>> {
-        outlined!(self.inner.server.hello()).await.map(Some)
+        outlined!(self.db.connections.hello()).await.map(Some)
     }
 
     async fn watch(&self, wake: WakeUp) -> Result<Option<WatchGuard>> {
-        let inner = &self.inner;
-        let server = inner.options.change_streams.then_some(&inner.server);
+        let connections = self
+            .db
+            .options
+            .change_streams
+            .then_some(&self.db.connections);
         Ok(Some(
-            outlined!(self.inner.wakeups.watch(server, wake)).await,
+            outlined!(self.db.wakeups.watch(connections, wake)).await,
         ))
     }
 
     async fn close(&self) -> Result<()> {
-        self.inner.optional_steps.cancel();
-        self.inner.wakeups.close();
-        self.inner.transactions.handler_sessions.clear();
-        self.inner.transactions.own_sessions.clear();
-        if self.owns_client {
-            let shutdown = self.client().clone().shutdown();
-            timeout(CLOSE_TIMEOUT, shutdown.into_future()).await;
-        }
-        self.force_close();
+        self.lifecycle.close().await;
         Ok(())
     }
 
     fn force_close(&self) {
-        self.inner.optional_steps.cancel();
-        self.inner.wakeups.close();
-        self.inner.server.close();
-        self.inner.transactions.handler_sessions.clear();
-        self.inner.transactions.own_sessions.clear();
-        if self.owns_client {
-            let shutdown = self.client().clone().shutdown().immediate(true);
-            detach(shutdown.into_future());
-        }
+        self.lifecycle.force_close();
     }
 }

@@ -3,10 +3,11 @@
 use std::time::Duration;
 
 use mongodb::options::{
-    Acknowledgment, ReadConcern, ReadConcernLevel, ReadPreference, SelectionCriteria,
-    TransactionOptions, WriteConcern,
+    Acknowledgment, ReadConcern, ReadConcernLevel, TransactionOptions, WriteConcern,
 };
 use relaybus::{Error, Result};
+
+use super::connection::PRIMARY;
 
 /// The default prefix of the store's collection names.
 pub const DEFAULT_COLLECTION_PREFIX: &str = "relaybus_";
@@ -185,9 +186,6 @@ impl MongoOptions {
         Err(Error::configuration(fault))
     }
 }
-
-pub(super) const PRIMARY: SelectionCriteria =
-    SelectionCriteria::ReadPreference(ReadPreference::Primary);
 
 pub(super) fn with_defaults(mut options: TransactionOptions) -> TransactionOptions {
     options

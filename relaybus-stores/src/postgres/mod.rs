@@ -44,31 +44,31 @@
 //! Each race condition is documented in the private module that handles it:
 //!
 //! - `append`: ordering keys, duplicate ids, and publishing without a transaction.
-//! - `claim`: the dispatch cycle, including lost responses and delayed statements.
-//! - `lease`: sessions, lane assignment, detection of dead workers, and takeover.
-//! - `connection`: transactions, connection poolers and failover.
+//! - `dispatch/claim`: the dispatch cycle, including lost responses and delayed statements.
+//! - `dispatch/lease`: sessions, lane assignment, detection of dead workers, and takeover.
+//! - `connection`: connection poolers and failover.
+//! - `transaction`: commits with an unknown outcome, and transactions that end early.
 //! - `operate`: admin actions that run concurrently with workers and publishers.
-//! - `settle`, `retention`, `schema`, `wakeups` and `encoding/handler_numbers`: the races of those operations.
+//! - `dispatch/settle`, `retention`, `schema` and `wakeups`: the races of those operations.
 
 mod append;
 mod background;
-mod claim;
 pub mod clients;
 mod connection;
+mod db;
+mod dispatch;
 mod encoding;
 mod error;
-mod inner;
-mod lease;
+mod lifecycle;
 mod operate;
 mod options;
 mod retention;
-mod scan;
 mod schema;
-mod settle;
 mod sql;
-mod timers;
+mod transaction;
 mod wakeups;
 
+use std::fmt;
 use std::sync::Arc;
 
 use relaybus::store::subscriptions::Versioned;
@@ -82,33 +82,51 @@ use relaybus::{Error, Result, clock::Timestamp, store::EventStore};
 use sqlx::PgPool;
 use sqlx::postgres::{PgConnectOptions, PgConnection};
 
-pub use append::limits::MAX_EVENT_BYTES;
 pub use connection::handle::{PgAnswer, PgClient, PgClientError, PgColumn, PgHandle, PostgreSql};
-pub use connection::transaction::PgTransaction;
 pub use connection::values::PgValue;
+pub use dispatch::lease::session::PostgresSession;
+pub use encoding::limits::MAX_EVENT_BYTES;
 pub use error::is_serialization_failure;
-pub use lease::session::PostgresSession;
 pub use options::{
     DEFAULT_CONNECTIONS, DEFAULT_PURGE_BATCH, DEFAULT_TABLE_PREFIX, DEFAULT_TAKEOVER_MARGIN,
-    PostgresStoreBuilder, WakeUpMode,
+    PostgresStoreBuilder,
 };
 pub use schema::{DEFAULT_SCHEMA, UpgradeStep};
+pub use transaction::PgTransaction;
+pub use wakeups::WakeUpMode;
 
-use crate::delegate::delegate;
 use crate::optional_steps::Goal;
 use crate::precompile::{boxed, outlined, precompile};
-use connection::commit;
+use append::Publisher;
+use connection::Connections;
+use connection::login::CurrentOptions;
+use connection::pooler::ServerLink;
 use connection::stale::close_idle;
-use inner::Inner;
+use db::Db;
+use dispatch::Sessions;
+use dispatch::settle::complete::complete_and_commit;
+use lifecycle::Lifecycle;
+use operate::Operator;
 use options::Source;
+use retention::Retention;
+use schema::Schema;
+use sql::Statements;
+use transaction::{Transactions, commit};
+use wakeups::Wakeups;
 
 /// The PostgreSQL store. See the [module documentation](self) for its guarantees.
 ///
 /// Cloning is cheap, and all clones share the same connections. Several buses can use clones of one store. When the
 /// last of those buses stops, the store closes, and so do all of its clones.
-#[derive(Clone, Debug)]
+#[derive(Clone)]
 pub struct PostgresStore {
-    inner: Arc<Inner>,
+    db: Arc<Db>,
+    transactions: Arc<Transactions>,
+    publisher: Arc<Publisher>,
+    retention: Arc<Retention>,
+    sessions: Arc<Sessions>,
+    operator: Arc<Operator>,
+    lifecycle: Arc<Lifecycle>,
 }
 
 impl PostgresStore {
@@ -141,13 +159,13 @@ impl PostgresStore {
     /// Stopping the bus closes the pool, unless you supplied it through [`with_pool`](Self::with_pool).
     #[must_use]
     pub fn pool(&self) -> &PgPool {
-        &self.inner.pool
+        self.db.connections.pool()
     }
 
     /// Returns the name of the schema that contains the store's tables.
     #[must_use]
     pub fn schema(&self) -> &str {
-        &self.inner.builder.schema
+        &self.db.options.schema
     }
 
     /// Returns whether the store uses prepared statements.
@@ -157,7 +175,7 @@ impl PostgresStore {
     /// prepared statements.
     #[must_use]
     pub fn prepares_statements(&self) -> bool {
-        self.inner.prepared()
+        self.db.connections.prepared()
     }
 
     /// Creates or upgrades the tables like `setup`, but returns only when every index is built.
@@ -172,21 +190,87 @@ impl PostgresStore {
     /// # Cancel safety
     /// The upgrade continues in the background if the future is dropped.
     pub async fn complete_setup(&self) -> Result<()> {
-        self.with_address(outlined!(self.inner.setup(Goal::Complete)).await)
+        self.with_address(outlined!(self.db.schema.setup(Goal::Complete)).await)
     }
 
     /// Returns the name and SQL of every statement that the store sends, so that tests can check their query plans.
     #[doc(hidden)]
     #[must_use]
     pub fn texts(&self) -> Vec<(String, String)> {
-        let sent = self.inner.sql.all().into_iter();
+        let sent = self.db.sql.all().into_iter();
         sent.map(|(name, statement)| (name.to_owned(), statement.text().to_owned()))
             .collect()
     }
 
+    fn open(options: PostgresStoreBuilder) -> Result<Self> {
+        let names = Arc::new(options.names());
+        let sql = Arc::new(Statements::new(&names, options.history));
+        let link = Arc::new(ServerLink::new(options.prepared));
+        let (pool, owns_pool) = options.pool(&link)?;
+        let login = CurrentOptions::of_pool(&pool);
+        let internal_pool = options.internal_pool(&link, login.options());
+        let connections = Arc::new(Connections::new(
+            link.clone(),
+            pool,
+            owns_pool,
+            login.clone(),
+            internal_pool,
+            options.listen_url.is_some(),
+        ));
+        let wakeups = Arc::new(Wakeups::new(
+            names.channel(),
+            login,
+            options.wake_up,
+            options.listen_options()?,
+            link,
+            sql.lock_key.clone(),
+        ));
+        let schema = Arc::new(Schema::new(
+            options.schema_options(),
+            names.clone(),
+            sql.clone(),
+            connections.clone(),
+        ));
+        let db = Arc::new(Db {
+            options,
+            names,
+            sql,
+            connections,
+            wakeups,
+            schema,
+        });
+        let transactions = Arc::new(Transactions::new(db.clone()));
+        let retention = Arc::new(Retention::new(db.clone()));
+        let publisher = Arc::new(Publisher::new(db.clone(), transactions.clone()));
+        let sessions = Arc::new(Sessions::new(db.clone(), retention.clone()));
+        let operator = Arc::new(Operator::new(
+            db.clone(),
+            publisher.clone(),
+            retention.clone(),
+            sessions.clone(),
+        ));
+        let lifecycle = Arc::new(Lifecycle::new(
+            db.clone(),
+            publisher.clone(),
+            sessions.clone(),
+            operator.clone(),
+        ));
+        db.connections.start_watchdog();
+        lifecycle.watch_supplied_pool();
+        Ok(Self {
+            db,
+            transactions,
+            publisher,
+            retention,
+            sessions,
+            operator,
+            lifecycle,
+        })
+    }
+
     /// Passes a result through, and adds the server's address to an error that concerns connecting to the server.
     fn with_address<T>(&self, result: Result<T>) -> Result<T> {
-        result.map_err(|error| error::with_address(error, &self.inner.address))
+        result.map_err(|error| error::with_address(error, self.db.connections.address()))
     }
 }
 
@@ -205,10 +289,15 @@ impl PostgresStoreBuilder {
                 "the PostgreSQL store was built outside of a Tokio runtime: call `build` from async code that runs on Tokio",
             ));
         }
-        let inner: Arc<Inner> = Arc::new(Inner::open(self)?);
-        inner.start_watchdog();
-        inner.watch_supplied_pool();
-        Ok(PostgresStore { inner })
+        PostgresStore::open(self)
+    }
+}
+
+impl fmt::Debug for PostgresStore {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("PostgresStore")
+            .field("options", &self.db.options)
+            .finish_non_exhaustive()
     }
 }
 
@@ -219,9 +308,63 @@ impl EventStore for PostgresStore {
     type Transaction = PgTransaction;
     type Session = PostgresSession;
 
-    delegate! {
-        through with_address: accessors, verify, begin, open_session, close_session,
-        inspect, list_deliveries, list_events, purge, erase_payloads, unerased_events
+    fn operate(&self) -> Option<&dyn store::operate::AdminStore> {
+        Some(&*self.operator)
+    }
+
+    fn subscription_store(&self) -> Option<&dyn store::subscriptions::SubscriptionStore> {
+        Some(&*self.operator)
+    }
+
+    fn share(&self) -> Option<&store::Share> {
+        Some(self.lifecycle.share())
+    }
+
+    async fn verify(&self) -> Result<()> {
+        self.with_address(outlined!(self.db.schema.verify()).await)
+    }
+
+    async fn begin(&self, options: &store::TransactionOptions) -> Result<Self::Transaction> {
+        self.with_address(outlined!(self.transactions.begin(options)).await)
+    }
+
+    async fn open_session(&self, request: &store::SessionRequest) -> Result<Self::Session> {
+        self.with_address(outlined!(self.lifecycle.open_session(request)).await)
+    }
+
+    async fn close_session(&self, session: Self::Session, now: Timestamp) -> Result<()> {
+        self.with_address(outlined!(self.sessions.close_session(session, now)).await)
+    }
+
+    async fn inspect(&self, lease: &store::Lease) -> Result<store::LeaseState> {
+        self.with_address(outlined!(self.sessions.inspect(lease)).await)
+    }
+
+    async fn list_deliveries(
+        &self,
+        query: &store::DeliveryQuery,
+        _: Timestamp,
+    ) -> Result<store::DeliveryPage> {
+        self.with_address(outlined!(self.operator.list_deliveries(query)).await)
+    }
+
+    async fn list_events(&self, query: &store::EventQuery) -> Result<store::EventPage> {
+        self.with_address(outlined!(self.operator.list_events(query)).await)
+    }
+
+    async fn purge(&self, request: &store::PurgeRequest) -> Result<store::Purged> {
+        self.with_address(outlined!(self.retention.purge(request)).await)
+    }
+
+    async fn erase_payloads(&self, request: &store::EraseRequest<'_>) -> Result<u64> {
+        self.with_address(outlined!(self.retention.erase_payloads(request)).await)
+    }
+
+    async fn unerased_events(
+        &self,
+        after: Option<&str>,
+    ) -> Result<store::operate::Page<relaybus::event::EventId>> {
+        self.with_address(outlined!(self.retention.unerased_events(after)).await)
     }
 
     fn name(&self) -> &'static str {
@@ -231,15 +374,15 @@ impl EventStore for PostgresStore {
     fn capabilities(&self) -> Capabilities {
         let mut capabilities = Capabilities::none();
         capabilities.durable = true;
-        capabilities.scheduling = self.inner.builder.scheduling;
-        capabilities.timers = self.inner.builder.timers;
+        capabilities.scheduling = self.db.options.scheduling;
+        capabilities.timers = self.db.options.timers;
         capabilities.several_processes = true;
-        capabilities.completion_history = self.inner.builder.history;
+        capabilities.completion_history = self.db.options.history;
         capabilities.concurrent_writers = true;
         capabilities.protects_shared_writes = true;
-        capabilities.reports_commits = self.inner.wakeups.receives_notifications();
+        capabilities.reports_commits = self.db.wakeups.receives_notifications();
         capabilities.strictest_isolation = Some(IsolationLevel::Serializable);
-        capabilities.handler_transactions = Some(self.inner.pool_quotas.max_handlers);
+        capabilities.handler_transactions = Some(self.transactions.pool_quotas().max_handlers);
         capabilities.handle_advice = Some(
             "To use a client other than sqlx 0.9, pass its pool to `PostgresStore::transactions_on`",
         );
@@ -260,7 +403,7 @@ impl EventStore for PostgresStore {
     }
 
     fn fault_in(&self, error: &(dyn std::error::Error + 'static)) -> Option<StoreFault> {
-        let (link, login) = (&self.inner.link, &self.inner.login);
+        let (link, login) = (self.db.connections.link(), self.db.connections.login());
         let code: Option<String> = error::sqlstate_of_cause(error);
         let close: fn(&PgPool) = |pool| close_idle!(pool);
         let stale = (link.stale).fault_of(code.as_deref(), error, login, self.pool(), close);
@@ -268,11 +411,11 @@ impl EventStore for PostgresStore {
     }
 
     async fn setup(&self) -> Result<()> {
-        self.with_address(outlined!(self.inner.setup(Goal::Usable)).await)
+        self.with_address(outlined!(self.db.schema.setup(Goal::Usable)).await)
     }
 
     async fn append<'c>(&'c self, handle: PgHandle<'c>, batch: &AppendBatch) -> Result<Appended> {
-        outlined!(self.inner.append(handle, batch)).await
+        outlined!(self.publisher.append(handle, batch)).await
     }
 
     async fn subscriptions_in<'c>(
@@ -280,15 +423,17 @@ impl EventStore for PostgresStore {
         handle: PgHandle<'c>,
         batch: &'c AppendBatch,
     ) -> Result<Option<Versioned>> {
-        outlined!(self.inner.subscriptions_in(handle, batch)).await
+        outlined!(self.publisher.subscriptions_in(handle, batch)).await
     }
 
     async fn __server_time_in<'c>(&'c self, handle: PgHandle<'c>) -> Result<Option<Timestamp>> {
-        outlined!(self.inner.server_time_in(handle)).await.map(Some)
+        outlined!(self.publisher.server_time_in(handle))
+            .await
+            .map(Some)
     }
 
     async fn append_alone(&self, batch: &AppendBatch) -> Result<Appended> {
-        self.with_address(outlined!(self.inner.append_alone(batch)).await)
+        self.with_address(outlined!(self.publisher.append_alone(batch)).await)
     }
 
     async fn put_timer<'c>(
@@ -296,7 +441,7 @@ impl EventStore for PostgresStore {
         handle: PgHandle<'c>,
         timer: &'c TimerWrite<'c>,
     ) -> Result<TimerFound> {
-        outlined!(self.inner.put_timer(handle, timer)).await
+        outlined!(self.publisher.put_timer(handle, timer)).await
     }
 
     async fn take_timers<'c>(
@@ -305,19 +450,20 @@ impl EventStore for PostgresStore {
         names: &'c [&'c str],
         now: Timestamp,
     ) -> Result<Vec<StoredTimer>> {
-        outlined!(self.inner.take_timers(handle, names, now)).await
+        outlined!(self.publisher.take_timers(handle, names, now)).await
     }
 
     async fn list_timers(&self, query: &TimerQuery) -> Result<Vec<StoredTimer>> {
-        self.with_address(outlined!(self.inner.list_timers(query)).await)
+        self.with_address(outlined!(self.publisher.list_timers(query)).await)
     }
 
     async fn turn(&self, session: &mut PostgresSession, request: &TurnRequest<'_>) -> Result<Turn> {
-        if self.inner.is_supplied_pool_closed() {
-            return self.with_address(boxed(self.inner.turn_while_closing(session, request)).await);
+        if self.lifecycle.is_supplied_pool_closed() {
+            return self
+                .with_address(boxed(self.lifecycle.turn_while_closing(session, request)).await);
         }
-        let turn = outlined!(self.inner.turn(session, request)).await;
-        self.with_address(self.inner.unless_lost(session, turn))
+        let turn = outlined!(self.sessions.turn(session, request)).await;
+        self.with_address(self.sessions.unless_lost(session, turn))
     }
 
     async fn settle(
@@ -326,8 +472,8 @@ impl EventStore for PostgresStore {
         settlements: &[Settlement],
         now: Timestamp,
     ) -> Result<Vec<Settled>> {
-        let settled = outlined!(self.inner.settle(session, settlements, now)).await;
-        self.with_address(self.inner.unless_lost(session, settled))
+        let settled = outlined!(self.sessions.settle(session, settlements, now)).await;
+        self.with_address(self.sessions.unless_lost(session, settled))
     }
 
     async fn complete_in(
@@ -337,12 +483,16 @@ impl EventStore for PostgresStore {
         now: Timestamp,
     ) -> Result<Settled> {
         // Check first that the handler has not ended the transaction. Outside its transactions the store may keep the
-        // connection read-only (see `connection/pooled_transaction`), so the server would reject the completion as a
+        // connection read-only (see `transaction/pooled_transaction`), so the server would reject the completion as a
         // write on a read-only connection, which looks like a failover.
         if !commit::may_complete(transaction, &completed.lease).await? {
             return Ok(Settled::Lost);
         }
-        outlined!(self.inner.complete_in(transaction.handle(), completed, now)).await
+        outlined!(
+            self.sessions
+                .complete_in(transaction.handle(), completed, now)
+        )
+        .await
     }
 
     async fn complete_and_commit(
@@ -350,9 +500,9 @@ impl EventStore for PostgresStore {
         transaction: PgTransaction,
         request: &CommitRequest<'_>,
     ) -> Result<Option<PgTransaction>, CompletionError> {
-        outlined!(settle::complete::complete_and_commit(
+        outlined!(complete_and_commit(
             self,
-            &self.inner,
+            &self.sessions,
             transaction,
             request
         ))
@@ -360,30 +510,22 @@ impl EventStore for PostgresStore {
     }
 
     async fn server_time(&self) -> Result<Option<Timestamp>> {
-        self.with_address(outlined!(self.inner.server_time()).await)
+        self.with_address(outlined!(self.sessions.server_time()).await)
             .map(Some)
     }
 
     async fn watch(&self, wake: WakeUp) -> Result<Option<WatchGuard>> {
         Ok(Some(
-            outlined!(wakeups::watch(&self.inner.wakeups, wake)).await?,
+            outlined!(wakeups::watch(&self.db.wakeups, wake)).await?,
         ))
     }
 
     async fn close(&self) -> Result<()> {
-        outlined!(self.inner.close()).await;
+        outlined!(self.lifecycle.close()).await;
         Ok(())
     }
 
     fn force_close(&self) {
-        self.inner.optional_steps.cancel();
-        self.inner.wakeups.close();
-        self.inner.shared_connections.force_close();
-        // sqlx marks a pool as closed as soon as `close` is called. The returned future would wait for the connections
-        // that are in use, so drop it.
-        if self.inner.owns_pool {
-            drop(self.inner.pool.close());
-        }
-        drop(self.inner.internal_pool.close());
+        self.lifecycle.force_close();
     }
 }

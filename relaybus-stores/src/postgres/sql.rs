@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use relaybus::store::ORIGINAL_ID;
 use relaybus::store::operate::FAILURES_KEPT;
 
-use super::append::limits::MAX_EVENT_BYTES;
+use super::encoding::limits::MAX_EVENT_BYTES;
 use crate::queue_sql;
 use crate::statements::{Templates, statements};
 

@@ -15,6 +15,7 @@ use tempfile::TempDir;
 
 use super::SqliteStore;
 use super::connection::call::SENT;
+use super::connection::neighbours::Neighbours;
 
 const EVENTS: usize = 200;
 
@@ -124,7 +125,7 @@ async fn a_purge_does_not_read_the_payloads_that_it_keeps() {
 async fn takes_break(store: &SqliteStore) -> bool {
     use futures_util::FutureExt;
     use std::time::Duration;
-    let neighbours = std::sync::Arc::new(super::Neighbours::new(store.path()));
+    let neighbours = std::sync::Arc::new(Neighbours::new(store.path()));
     if let Some(search) = neighbours.search() {
         search.await.unwrap();
     }
@@ -146,7 +147,7 @@ async fn a_worker_pauses_again_sooner_if_another_connection_wrote_during_its_bre
     let mut own: SqliteConnection = options.connect().await.unwrap();
     own.execute("CREATE TABLE requests (id)").await.unwrap();
     for writes in [false, true] {
-        let neighbours = std::sync::Arc::new(super::Neighbours::new(bus.store().path()));
+        let neighbours = std::sync::Arc::new(Neighbours::new(bus.store().path()));
         if let Some(search) = neighbours.search() {
             search.await.unwrap();
         }
@@ -211,7 +212,7 @@ async fn a_handler_waits_for_a_slow_process_but_not_forever_for_a_frozen_one() {
     use std::{sync::Arc, time::Duration};
     let folder = tempfile::tempdir().unwrap();
     let path = folder.path().join("bus.db");
-    let [own, others] = [(); 2].map(|()| Arc::new(super::Neighbours::new(&path)));
+    let [own, others] = [(); 2].map(|()| Arc::new(Neighbours::new(&path)));
     others.announce();
     let _held = FairLock::new(&path, others).enter(Role::Handler).await;
     let gate = FairLock::new(&path, Arc::clone(&own));
@@ -236,7 +237,7 @@ async fn a_frozen_process_delays_other_writes_by_250_ms_once_and_then_by_20_ms()
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("bus.db");
         let [frozen, gate] =
-            [(); 2].map(|()| FairLock::new(&path, Arc::new(super::Neighbours::new(&path))));
+            [(); 2].map(|()| FairLock::new(&path, Arc::new(Neighbours::new(&path))));
         let _held = frozen.enter(Role::Handler).await;
         for millis in [250, 20, 20] {
             let began = tokio::time::Instant::now();

@@ -61,39 +61,39 @@
 //! | `operate` | Queries use separate connections and take no lock; each step is one transaction |
 //! | `server_time` | `None`, because all workers are on one machine |
 //!
-//! Each race condition is documented in the private module that handles it: `clock` (clock jumps), `claim` (lost
-//! results, stale completions and power failures), `lease` (takeover), `lease/liveness_lock` (detecting dead processes), `settle`,
-//! `retention/purge`, `append`, `operate` (admin actions concurrent with workers), and `transaction`,
-//! `transaction_pool`, `fair_lock` and `writer` in `connection`.
+//! Each race condition is documented in the private module that handles it: `append`, `retention/purge`, `operate` (admin
+//! actions concurrent with workers), `transaction`, and `fair_lock` and `writer` in `connection`. In `dispatch`, see `claim`
+//! (lost results, stale completions and power failures), `lease` (takeover), `lease/clock` (clock jumps),
+//! `lease/liveness_lock` (detecting dead processes) and `settle`.
 
 mod append;
-mod claim;
 mod connection;
 #[cfg(test)]
 mod cost_tests;
+mod db;
+mod dispatch;
 mod encoding;
 mod error;
-mod inner;
-mod lease;
+mod lifecycle;
 mod operate;
 mod options;
 mod retention;
 mod schema;
-mod settle;
 mod sql;
-mod timers;
+mod transaction;
 mod wakeups;
 
+use std::fmt;
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicI64, Ordering};
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use futures_util::future::BoxFuture;
 use relaybus::store::timers::{StoredTimer, TimerFound, TimerQuery, TimerWrite};
 use relaybus::store::{
     self, AppendBatch, Appended, Capabilities, CommitRequest, Completed, CompletionError, Database,
     IsolationLevel, SessionRequest, Settled, StoreFault, StoreTransaction, TransactionOptions,
-    Turn, TurnRequest, TypeRef, WakeUp, WatchGuard, Watchers,
+    Turn, TurnRequest, TypeRef, WakeUp, WatchGuard,
 };
 use relaybus::{Result, clock::Timestamp, store::EventStore};
 use sqlx::Row;
@@ -101,33 +101,41 @@ use sqlx::pool::PoolConnection;
 use sqlx::sqlite::SqliteConnection;
 
 pub use append::MAX_EVENT_BYTES;
-pub use connection::transaction::{Sqlite, SqliteTransaction};
-pub use lease::session::SqliteSession;
-pub use options::{DEFAULT_TABLE_PREFIX, Durability, SqliteStoreBuilder};
+pub use connection::writer::Durability;
+pub use dispatch::lease::session::SqliteSession;
+pub use options::{DEFAULT_TABLE_PREFIX, SqliteStoreBuilder};
+pub use transaction::{Sqlite, SqliteTransaction};
 
+use connection::Connections;
 use connection::call::rows;
-use connection::fair_lock::FairLock;
-use connection::neighbours::Neighbours;
-use connection::pool;
-use connection::transaction_pool::TransactionPool;
-use connection::writer::{Counters, Writer};
 use encoding::args::Binds;
-use inner::Inner;
-use lease::liveness_lock::LivenessLocks;
 use sql::Sql;
-use wakeups::foreign_commits::ForeignCommits;
 
-use crate::delegate::delegate;
 use crate::precompile::{boxed, outlined, precompile};
 use crate::statements::Templates;
+use append::Publisher;
+use db::Db;
+use dispatch::Sessions;
+use lifecycle::Lifecycle;
+use operate::Operator;
+use retention::Retention;
+use schema::Schema;
+use transaction::Transactions;
+use wakeups::Wakeups;
 
 /// The SQLite store. See the [module documentation](self) for its guarantees and limits.
 ///
 /// Cloning is cheap, and all clones share the same connections. Several buses can use clones of one store. When the
 /// last of those buses stops, the store closes, and so do all of its clones.
-#[derive(Clone, Debug)]
+#[derive(Clone)]
 pub struct SqliteStore {
-    inner: Arc<Inner>,
+    db: Arc<Db>,
+    transactions: Arc<Transactions>,
+    publisher: Arc<Publisher>,
+    retention: Arc<Retention>,
+    sessions: Arc<Sessions>,
+    operator: Arc<Operator>,
+    lifecycle: Arc<Lifecycle>,
 }
 
 /// The number of calls that a store has sent to SQLite so far. Tests use it to check the cost of an operation.
@@ -171,7 +179,7 @@ impl SqliteStore {
     /// Returns the path of the database file, with symbolic links resolved.
     #[must_use]
     pub fn path(&self) -> &Path {
-        &self.inner.path
+        self.db.connections.path()
     }
 
     /// Returns a read-only connection to the store's file, for the application's own queries. To write, open a
@@ -187,19 +195,14 @@ impl SqliteStore {
     /// # Cancel safety
     /// Dropping the future does not leak any resources.
     pub async fn reader(&self) -> Result<PoolConnection<sqlx::Sqlite>> {
-        let inner: &Inner = &self.inner;
-        let failed = |error| inner.error("open a connection", error);
-        let mut reader = inner.application_readers.acquire().await.map_err(failed)?;
-        let refresh = inner.statement_caches.refresh(&mut reader, &inner.sql);
-        boxed(refresh).await.map_err(failed)?;
-        Ok(reader)
+        self.transactions.reader().await
     }
 
     /// Returns how many calls the store has sent to SQLite so far. For tests only.
     #[doc(hidden)]
     #[must_use]
     pub fn calls(&self) -> Calls {
-        let counters = &self.inner.counters;
+        let counters = self.db.connections.counters();
         Calls {
             writes: counters.writes.load(Ordering::Relaxed),
             reads: counters.reads.load(Ordering::Relaxed),
@@ -210,7 +213,7 @@ impl SqliteStore {
     #[doc(hidden)]
     #[must_use]
     pub fn texts(&self) -> Vec<(String, String)> {
-        let examples = self.inner.sql.examples().into_iter();
+        let examples = self.db.sql.examples().into_iter();
         examples
             .map(|(name, statement)| (name, statement.text().to_owned()))
             .collect()
@@ -220,7 +223,7 @@ impl SqliteStore {
     #[doc(hidden)]
     #[must_use]
     pub fn operators_pools(&self) -> [&sqlx::SqlitePool; 2] {
-        [&self.inner.admin_pool, &self.inner.transactions.pool]
+        [self.operator.admin_pool(), &self.transactions.pool().pool]
     }
 
     /// Returns the value of the pragma `name` on the store's write connection. For tests only.
@@ -232,12 +235,13 @@ impl SqliteStore {
         let pragma = texts.statement("pragma", &[]);
         let what = "read a setting";
         let outcomes = self
-            .inner
+            .db
+            .connections
             .write_one(what, &pragma, Binds::default())
             .await?;
         let value = rows(&outcomes).first().ok_or(sqlx::Error::RowNotFound);
         let value = value.and_then(|row| row.try_get(0));
-        value.map_err(|error| self.inner.error(what, error))
+        value.map_err(|error| self.db.connections.error(what, error))
     }
 
     async fn connect(builder: SqliteStoreBuilder) -> Result<Self> {
@@ -250,48 +254,45 @@ impl SqliteStore {
             builder.timers,
         );
         schema::setup::check_file(&path, &sql, schema::tables::Missing::Allowed).await?;
-        let options = builder.connection(&path, false);
-        let reader_options = builder.reader(&path);
-        let neighbours = Arc::new(Neighbours::new(&path));
-        let gate = Arc::new(FairLock::new(&path, Arc::clone(&neighbours)));
-        let database = Database::new(path.to_string_lossy());
-        let counters = Arc::new(Counters::default());
-        let state = &sql.setup.connection_state;
-        let inner = Inner {
-            writer: Writer::new(
-                options.clone(),
-                builder.durability,
-                Arc::clone(&gate),
-                Arc::clone(&counters),
-                database.clone(),
-            ),
-            readers: pool::readers(reader_options.clone()),
-            admin_pool: pool::readers(reader_options.clone()),
-            application_readers: pool::application_readers(
-                builder.application_reader(&path),
-                state,
-            ),
-            transactions: Arc::new(TransactionPool::new(options, &sql)),
-            neighbours,
-            can_watch: wakeups::can_watch(&path),
-            statement_caches: connection::statement_cache::StatementCaches::default(),
-            liveness_locks: LivenessLocks::new(&path),
+        let (options, sql) = (Arc::new(builder), Arc::new(sql));
+        let (writer, reader) = (options.connection(&path, false), options.reader(&path));
+        let connections = Arc::new(Connections::new(
             path,
+            sql.clone(),
+            writer,
+            reader,
+            options.durability,
+        ));
+        let db = Arc::new(Db {
+            wakeups: Wakeups::new(connections.clone()),
+            schema: Schema::new(options.clone(), sql.clone(), connections.clone()),
+            options,
             sql,
-            database,
-            builder,
-            gate,
-            reader_options,
-            watchers: Watchers::default(),
-            own_commits: Arc::default(),
-            share: store::Share::default(),
-            held: Mutex::default(),
-            counters,
-            purge_cursor: AtomicI64::new(0),
-            file: Mutex::default(),
-        };
+            connections,
+        });
+        let transactions = Arc::new(Transactions::new(db.clone()));
+        let retention = Arc::new(Retention::new(db.clone()));
+        let publisher = Arc::new(Publisher::new(db.clone()));
+        let sessions = Arc::new(Sessions::new(db.clone()));
+        let operator = Arc::new(Operator::new(
+            db.clone(),
+            transactions.clone(),
+            retention.clone(),
+            sessions.clone(),
+        ));
+        let lifecycle = Arc::new(Lifecycle::new(
+            db.clone(),
+            transactions.clone(),
+            operator.clone(),
+        ));
         Ok(Self {
-            inner: Arc::new(inner),
+            db,
+            transactions,
+            publisher,
+            retention,
+            sessions,
+            operator,
+            lifecycle,
         })
     }
 }
@@ -319,6 +320,14 @@ impl SqliteStoreBuilder {
     }
 }
 
+impl fmt::Debug for SqliteStore {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("SqliteStore")
+            .field("options", &self.db.options)
+            .finish_non_exhaustive()
+    }
+}
+
 precompile!(SqliteStore);
 
 impl EventStore for SqliteStore {
@@ -326,9 +335,64 @@ impl EventStore for SqliteStore {
     type Transaction = SqliteTransaction;
     type Session = SqliteSession;
 
-    delegate! {
-        accessors, verify, settle, close_session,
-        inspect, list_deliveries, list_events, purge, erase_payloads, unerased_events
+    fn operate(&self) -> Option<&dyn store::operate::AdminStore> {
+        Some(&*self.operator)
+    }
+
+    fn subscription_store(&self) -> Option<&dyn store::subscriptions::SubscriptionStore> {
+        Some(&*self.operator)
+    }
+
+    fn share(&self) -> Option<&store::Share> {
+        Some(self.lifecycle.share())
+    }
+
+    async fn verify(&self) -> Result<()> {
+        outlined!(self.db.schema.verify()).await
+    }
+
+    async fn settle(
+        &self,
+        session: &mut Self::Session,
+        settlements: &[store::Settlement],
+        now: Timestamp,
+    ) -> Result<Vec<store::Settled>> {
+        outlined!(self.sessions.settle(session, settlements, now)).await
+    }
+
+    async fn close_session(&self, session: Self::Session, now: Timestamp) -> Result<()> {
+        outlined!(self.sessions.close_session(session, now)).await
+    }
+
+    async fn inspect(&self, lease: &store::Lease) -> Result<store::LeaseState> {
+        outlined!(self.sessions.inspect(lease)).await
+    }
+
+    async fn list_deliveries(
+        &self,
+        query: &store::DeliveryQuery,
+        _: Timestamp,
+    ) -> Result<store::DeliveryPage> {
+        outlined!(self.operator.list_deliveries(query)).await
+    }
+
+    async fn list_events(&self, query: &store::EventQuery) -> Result<store::EventPage> {
+        outlined!(self.operator.list_events(query)).await
+    }
+
+    async fn purge(&self, request: &store::PurgeRequest) -> Result<store::Purged> {
+        outlined!(self.retention.purge(request)).await
+    }
+
+    async fn erase_payloads(&self, request: &store::EraseRequest<'_>) -> Result<u64> {
+        outlined!(self.retention.erase_payloads(request)).await
+    }
+
+    async fn unerased_events(
+        &self,
+        after: Option<&str>,
+    ) -> Result<store::operate::Page<relaybus::event::EventId>> {
+        outlined!(self.retention.unerased_events(after)).await
     }
 
     fn name(&self) -> &'static str {
@@ -338,12 +402,12 @@ impl EventStore for SqliteStore {
     fn capabilities(&self) -> Capabilities {
         let mut capabilities = Capabilities::none();
         capabilities.durable = true;
-        capabilities.scheduling = self.inner.builder.scheduling;
-        capabilities.timers = self.inner.builder.timers;
+        capabilities.scheduling = self.db.options.scheduling;
+        capabilities.timers = self.db.options.timers;
         capabilities.rejects_stray_writes = true;
         capabilities.several_processes = true;
-        capabilities.completion_history = self.inner.sql.history();
-        capabilities.reports_commits = self.inner.can_watch;
+        capabilities.completion_history = self.db.sql.history();
+        capabilities.reports_commits = self.db.wakeups.can_watch();
         // SQLite runs write transactions one at a time, which satisfies every isolation level.
         capabilities.strictest_isolation = Some(IsolationLevel::Serializable);
         capabilities
@@ -363,7 +427,7 @@ impl EventStore for SqliteStore {
     }
 
     fn database(&self) -> Option<&Database> {
-        Some(&self.inner.database)
+        Some(self.db.connections.database())
     }
 
     async fn setup(&self) -> Result<()> {
@@ -372,12 +436,12 @@ impl EventStore for SqliteStore {
                 "`setup` is still waiting for the file's write lock, or upgrading large tables: look for a long write transaction"
             );
         };
-        crate::background::warn_while_slow(boxed(self.inner.setup()), warn).await
+        crate::background::warn_while_slow(boxed(self.db.schema.setup()), warn).await
     }
 
     async fn begin(&self, options: &TransactionOptions) -> Result<SqliteTransaction> {
-        self.inner.recheck_file()?;
-        outlined!(self.inner.begin(options)).await
+        self.db.connections.recheck_file()?;
+        outlined!(self.transactions.begin(options)).await
     }
 
     async fn append<'c>(
@@ -386,9 +450,9 @@ impl EventStore for SqliteStore {
         batch: &AppendBatch,
     ) -> Result<Appended> {
         batch.refuse_larger(MAX_EVENT_BYTES)?;
-        outlined!(self.inner.require_open(handle, batch)).await?;
-        let appended = outlined!(self.inner.append_in(handle, batch)).await?;
-        self.inner.own_commits.wrote(batch, &appended);
+        outlined!(self.publisher.require_open(handle, batch)).await?;
+        let appended = outlined!(self.publisher.append_in(handle, batch)).await?;
+        self.db.wakeups.own_commits().wrote(batch, &appended);
         Ok(appended)
     }
 
@@ -397,21 +461,22 @@ impl EventStore for SqliteStore {
         if batch.events.is_empty() {
             return Ok(Appended::default());
         }
-        self.inner.recheck_file()?;
+        self.db.connections.recheck_file()?;
         if !append::needs_savepoint(batch) {
             let events = i64::try_from(batch.events.len()).unwrap_or(i64::MAX);
-            let commit = self.inner.own_commits.storing(events);
-            if let Some(appended) = outlined!(self.inner.append_at_once(batch)).await? {
+            let commit = self.db.wakeups.own_commits().storing(events);
+            if let Some(appended) = outlined!(self.publisher.append_at_once(batch)).await? {
                 commit.stored(&appended);
                 if wakeups::foreign_commits::is_due(batch, &appended) {
-                    self.inner.watchers.wake();
+                    self.db.wakeups.watchers().wake();
                 }
                 return Ok(appended);
             }
         }
-        let mut transaction = outlined!(self.inner.begin(&TransactionOptions::default())).await?;
-        let appended = outlined!(self.inner.append_in(&mut transaction, batch)).await?;
-        self.inner.own_commits.wrote(batch, &appended);
+        let mut transaction =
+            outlined!(self.transactions.begin(&TransactionOptions::default())).await?;
+        let appended = outlined!(self.publisher.append_in(&mut transaction, batch)).await?;
+        self.db.wakeups.own_commits().wrote(batch, &appended);
         transaction.commit().await?;
         Ok(appended)
     }
@@ -421,7 +486,7 @@ impl EventStore for SqliteStore {
         handle: &'c mut SqliteConnection,
         timer: &'c TimerWrite<'c>,
     ) -> Result<TimerFound> {
-        outlined!(self.inner.put_timer(handle, timer)).await
+        outlined!(self.publisher.put_timer(handle, timer)).await
     }
 
     async fn take_timers<'c>(
@@ -430,20 +495,20 @@ impl EventStore for SqliteStore {
         names: &'c [&'c str],
         now: Timestamp,
     ) -> Result<Vec<StoredTimer>> {
-        outlined!(self.inner.take_timers(handle, names, now)).await
+        outlined!(self.publisher.take_timers(handle, names, now)).await
     }
 
     async fn list_timers(&self, query: &TimerQuery) -> Result<Vec<StoredTimer>> {
-        outlined!(self.inner.list_timers(query)).await
+        outlined!(self.publisher.list_timers(query)).await
     }
 
     async fn open_session(&self, request: &SessionRequest) -> Result<SqliteSession> {
-        self.inner.recheck_file()?;
-        outlined!(self.inner.open_session(request)).await
+        self.db.connections.recheck_file()?;
+        outlined!(self.sessions.open_session(request)).await
     }
 
     async fn turn(&self, session: &mut SqliteSession, request: &TurnRequest<'_>) -> Result<Turn> {
-        outlined!(self.inner.turn(session, request)).await
+        outlined!(self.sessions.turn(session, request)).await
     }
 
     async fn complete_in(
@@ -452,7 +517,7 @@ impl EventStore for SqliteStore {
         completed: &Completed,
         now: Timestamp,
     ) -> Result<Settled> {
-        outlined!(self.inner.complete_in(transaction, completed, now)).await
+        outlined!(self.sessions.complete_in(transaction, completed, now)).await
     }
 
     async fn complete_all_in(
@@ -461,7 +526,7 @@ impl EventStore for SqliteStore {
         completed: &[Completed],
         now: Timestamp,
     ) -> Result<bool> {
-        outlined!(self.inner.complete_all_in(transaction, completed, now)).await
+        outlined!(self.sessions.complete_all_in(transaction, completed, now)).await
     }
 
     async fn complete_and_commit(
@@ -472,47 +537,21 @@ impl EventStore for SqliteStore {
         let [one] = request.completed else {
             return request.in_two_steps(self, transaction).await;
         };
-        let call = self.inner.completion_with_commit(one, request.now);
+        let call = self.sessions.completion_with_commit(one, request.now);
         let committed = transaction.commit_with(call).await;
         committed.map(|()| None).map_err(CompletionError::Commit)
     }
 
     async fn watch(&self, wake: WakeUp) -> Result<Option<WatchGuard>> {
-        let Inner {
-            sql,
-            readers,
-            own_commits,
-            watchers,
-            path,
-            ..
-        } = &*self.inner;
-        let detector = ForeignCommits::new(
-            readers.clone(),
-            sql.fixed.commit_counters.clone(),
-            Arc::clone(own_commits),
-        )
-        .await;
-        Ok(Some(wakeups::watch(watchers, path, wake, detector)))
+        Ok(Some(self.db.wakeups.watch(&self.db.sql, wake).await))
     }
 
     async fn close(&self) -> Result<()> {
-        // The read-only connections close first, because the last connection to close checkpoints the write-ahead log
-        // into the database file, and a read-only connection cannot do that.
-        self.inner.application_readers.close().await;
-        self.inner.writer.close().await;
-        self.inner.transactions.close().await;
-        self.inner.readers.close().await;
-        self.inner.admin_pool.close().await;
+        self.lifecycle.close().await;
         Ok(())
     }
 
     fn force_close(&self) {
-        self.inner.writer.force_close();
-        // `close` marks a pool as closed immediately, so its future need not be awaited. Statements that are still
-        // running finish in the background.
-        drop(self.inner.transactions.close());
-        drop(self.inner.readers.close());
-        drop(self.inner.application_readers.close());
-        drop(self.inner.admin_pool.close());
+        self.lifecycle.force_close();
     }
 }

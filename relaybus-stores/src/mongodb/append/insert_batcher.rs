@@ -13,8 +13,7 @@ use relaybus::{Error, Result};
 use tokio::sync::{Semaphore, oneshot};
 
 use crate::background::detach;
-use crate::mongodb::connection::lock;
-use crate::mongodb::connection::server::Server;
+use crate::mongodb::connection::{Connections, lock};
 use crate::mongodb::error::{DUPLICATE, STORING, cause, is_outage, store_error};
 
 /// The maximum number of concurrent insert commands. Each waits until a majority of the replica set acknowledges it.
@@ -41,12 +40,12 @@ impl InsertBatcher {
     /// exists.
     pub(super) async fn insert(
         self: &Arc<Self>,
-        server: &Arc<Server>,
+        connections: &Arc<Connections>,
         document: RawDocumentBuf,
     ) -> Result<bool> {
         let (sender, receiver) = oneshot::channel();
         lock(&self.waiting).push((document, sender));
-        detach(Arc::clone(self).send(Arc::clone(server)));
+        detach(Arc::clone(self).send(Arc::clone(connections)));
         receiver.await.unwrap_or_else(|_| {
             Err(Error::store(
                 "the Tokio runtime shut down while an event was being stored",
@@ -55,12 +54,12 @@ impl InsertBatcher {
         })
     }
 
-    async fn send(self: Arc<Self>, server: Arc<Server>) {
+    async fn send(self: Arc<Self>, connections: Arc<Connections>) {
         let _permit = self.permits.acquire().await;
         let (documents, callers): (Vec<_>, Vec<_>) = std::mem::take(&mut *lock(&self.waiting))
             .into_iter()
             .unzip();
-        let failure = server.commands(STORING).insert(&documents).await.err();
+        let failure = connections.commands(STORING).insert(&documents).await.err();
         for (index, caller) in callers.into_iter().enumerate() {
             let result = failure
                 .as_ref()

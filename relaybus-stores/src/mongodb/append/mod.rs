@@ -15,9 +15,11 @@ pub(super) mod insert_batcher;
 mod plan;
 mod positions;
 pub(super) mod subscriptions_version;
+pub(super) mod timers;
 
 use std::collections::BTreeSet;
 use std::sync::atomic::Ordering;
+use std::sync::{Arc, Mutex};
 
 use mongodb::ClientSession;
 use mongodb::bson::doc;
@@ -26,12 +28,14 @@ use relaybus::store::{
 };
 use relaybus::{Error, Result, clock::Timestamp};
 
+use self::insert_batcher::InsertBatcher;
+use self::subscriptions_version::SubscriptionsVersion;
 use super::connection::commands::{Commands, rows};
 use super::connection::lock;
 use super::connection::server::TIMEOUT;
-use super::connection::transaction::{Backoff, TransactionState, abort, is_open};
+use super::db::Db;
 use super::error::{DUPLICATE, STORING, can_retry_transaction, code_in, is_conflict};
-use super::inner::Inner;
+use super::transaction::{Backoff, TransactionState, Transactions, abort, is_open};
 use crate::background::timeout;
 use crate::mongodb::encoding::documents::{MAX_INLINE_BYTES, event_id};
 use crate::rejections::is_rejected_append;
@@ -52,7 +56,33 @@ enum DuplicateCheck {
     AllIds,
 }
 
-impl Inner {
+/// Writes events and timers.
+#[derive(Debug)]
+pub(crate) struct Publisher {
+    db: Arc<Db>,
+    transactions: Arc<Transactions>,
+    subscriptions_version: Arc<SubscriptionsVersion>,
+    /// The lowest position that this store may give to the next event. Positions are the numbers that order stored
+    /// events. They are derived from the clock, and this value keeps them increasing if the clock jumps back.
+    next_position: Mutex<i64>,
+    insert_batcher: Arc<InsertBatcher>,
+}
+
+impl Publisher {
+    pub(crate) fn new(db: Arc<Db>, transactions: Arc<Transactions>) -> Self {
+        Self {
+            subscriptions_version: SubscriptionsVersion::new(Arc::clone(&db.connections)),
+            db,
+            transactions,
+            next_position: Mutex::default(),
+            insert_batcher: Arc::default(),
+        }
+    }
+
+    pub(crate) fn subscriptions_version(&self) -> &Arc<SubscriptionsVersion> {
+        &self.subscriptions_version
+    }
+
     pub(super) async fn append(
         &self,
         session: &mut ClientSession,
@@ -72,7 +102,7 @@ impl Inner {
                 });
             }
             self.check_subscriptions(batch, None).await?;
-            let commands = self.server.commands(STORING).inside(session);
+            let commands = self.db.connections.commands(STORING).inside(session);
             let appended = self
                 .write(commands, batch, now, DuplicateCheck::SuppliedIds)
                 .await?;
@@ -125,16 +155,19 @@ impl Inner {
             let now = self.admit(batch).await?;
             self.check_subscriptions(batch, None).await?;
             let mut plan = Plan::new(batch, Vec::new(), now)?;
-            self.assign_positions(&mut self.server.commands(STORING), &mut plan, now)
+            self.assign_positions(&mut self.db.connections.commands(STORING), &mut plan, now)
                 .await?;
             if let Some(document) = plan.documents().pop()
-                && self.insert_batcher.insert(&self.server, document).await?
+                && self
+                    .insert_batcher
+                    .insert(&self.db.connections, document)
+                    .await?
             {
                 let appended = Appended {
                     outcomes: plan.outcomes,
                 };
                 if has_due(batch, &appended) {
-                    self.wakeups.committed();
+                    self.db.wakeups.committed();
                 }
                 self.check_subscriptions(batch, Some(&appended)).await?;
                 return Ok(appended);
@@ -143,7 +176,7 @@ impl Inner {
         batch.refuse_larger(MAX_EVENT_BYTES)?;
         let mut backoff = Backoff::new(TIMEOUT);
         loop {
-            let mut transaction = self.begin_internal(None).await?;
+            let mut transaction = self.transactions.begin_internal(None).await?;
             let appended = match self.append(&mut transaction, batch).await {
                 // The error from `append` may list events that it has written. Returning here rolls those writes back,
                 // so replace it with an error that lists no stored events.
@@ -164,9 +197,9 @@ impl Inner {
     /// Rejects oversized events and unsupported servers. Returns the time to record as the batch's storage time.
     pub(super) async fn admit(&self, batch: &AppendBatch) -> Result<Timestamp> {
         batch.refuse_larger(MAX_EVENT_BYTES)?;
-        self.server.require_supported().await?;
+        self.db.connections.require_supported().await?;
         if batch.by_store_clock {
-            self.server.now().await
+            self.db.connections.now().await
         } else {
             Ok(batch.now)
         }
@@ -183,19 +216,20 @@ impl Inner {
     ) -> Result<()> {
         let mut may_wait: bool = state.seems_unused(session) && lock(&state.key_locks).is_empty();
         for &key in hashes {
-            let guard = match self.key_locks.holder(key) {
+            let guard = match self.transactions.key_locks().holder(key) {
                 Some(holder) if holder == state.name => continue,
                 Some(holder) if holder.is_around() => {
                     return Err(Error::TransactionRequired {
                         message: deadlock.to_owned(),
                     });
                 }
-                _ if may_wait => {
-                    timeout(state.max_lock_wait(), self.key_locks.wait(key, &state.name))
-                        .await
-                        .flatten()
-                }
-                _ => self.key_locks.try_lock(key, &state.name),
+                _ if may_wait => timeout(
+                    state.max_lock_wait(),
+                    self.transactions.key_locks().wait(key, &state.name),
+                )
+                .await
+                .flatten(),
+                _ => self.transactions.key_locks().try_lock(key, &state.name),
             };
             if guard.is_none() && (state.may_rerun || state.lock_timeout.is_some()) {
                 // Another transaction of this store is publishing to the same key and holds its in-process lock. Fail
@@ -224,7 +258,7 @@ impl Inner {
         let mut backoff = Backoff::new(state.max_lock_wait());
         let mut check = DuplicateCheck::SuppliedIds;
         loop {
-            let commands = self.server.commands(STORING).inside(session);
+            let commands = self.db.connections.commands(STORING).inside(session);
             let error = match self.write(commands, batch, now, check).await {
                 Err(error) if is_first => error,
                 result => return result,
@@ -255,7 +289,10 @@ impl Inner {
             .filter(|event| check == DuplicateCheck::AllIds || !event.fresh_id);
         let ids = checked_events
             .flat_map(|event| std::iter::once(&event.envelope.id).chain(&event.alias));
-        let (outbox, ids) = (self.server.outbox.name(), ids.map(event_id).collect());
+        let (outbox, ids) = (
+            self.db.connections.outbox().name(),
+            ids.map(event_id).collect(),
+        );
         let known = rows(commands.by_ids(outbox, ids, doc! {}).await?)?;
         let mut plan = Plan::new(batch, known, now)?;
         self.assign_positions(&mut commands, &mut plan, now).await?;

@@ -11,12 +11,12 @@ use mongodb::bson::{Bson, doc};
 use relaybus::event::OrderingKey;
 use relaybus::{Result, clock::Timestamp};
 
+use super::Publisher;
 use super::plan::Plan;
 use crate::mongodb::connection::commands::Commands;
 use crate::mongodb::connection::{lock, random_byte};
 use crate::mongodb::encoding::documents::{long, number_at, position_at};
 use crate::mongodb::error::malformed;
-use crate::mongodb::inner::Inner;
 
 /// The positions (the numbers that order stored events) of one ordering key's events in a batch. `first` and `last` are
 /// derived from the clock. `raise` is added to each position, so that all exceed the key's stored counter, which is the
@@ -27,7 +27,7 @@ struct Span {
     raise: i64,
 }
 
-impl Inner {
+impl Publisher {
     pub(super) async fn assign_positions(
         &self,
         commands: &mut Commands<'_>,
@@ -86,7 +86,7 @@ impl Inner {
     ) -> Result<()> {
         let last = doc! { "$max": [{ "$add": ["$n", span.last - span.first + 1] }, span.last] };
         let count = doc! {
-            "findAndModify": &self.server.keys, "query": { "_id": key.as_str() },
+            "findAndModify": self.db.connections.keys(), "query": { "_id": key.as_str() },
             "update": [{ "$set": { "n": last, "x": "$$NOW" } }], "upsert": true, "new": true,
         };
         let result = commands.write(count).await?;
@@ -104,7 +104,7 @@ impl Inner {
     ) -> Result<()> {
         let ids = spans.keys().map(|key| Bson::from(key.as_str())).collect();
         let found = commands
-            .by_ids(&self.server.keys, ids, doc! { "n": 1 })
+            .by_ids(self.db.connections.keys(), ids, doc! { "n": 1 })
             .await?;
         let counters: HashMap<&str, i64> = found
             .iter()
@@ -120,7 +120,7 @@ impl Inner {
             statements.push(doc! { "q": { "_id": key.as_str() }, "u": change, "upsert": true });
         }
         commands
-            .update_in_any_order(&self.server.keys, statements)
+            .update_in_any_order(self.db.connections.keys(), statements)
             .await
     }
 }

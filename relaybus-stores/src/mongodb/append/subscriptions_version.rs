@@ -17,8 +17,8 @@ use relaybus::Result;
 use relaybus::store::{AppendBatch, stable_hash};
 
 use crate::background::{detach, elapsed_since, instant, sleep};
-use crate::mongodb::connection::lock;
-use crate::mongodb::connection::server::{Server, retry_read};
+use crate::mongodb::connection::server::retry_read;
+use crate::mongodb::connection::{Connections, lock};
 use crate::mongodb::encoding::documents::number_at;
 use crate::mongodb::error::meta_error;
 
@@ -35,7 +35,7 @@ const ID: &str = "subscriptions";
 
 #[derive(Debug)]
 pub(crate) struct SubscriptionsVersion {
-    server: Arc<Server>,
+    connections: Arc<Connections>,
     state: Mutex<State>,
 }
 
@@ -48,9 +48,9 @@ struct State {
 }
 
 impl SubscriptionsVersion {
-    pub(crate) fn new(server: Arc<Server>) -> Arc<Self> {
+    pub(crate) fn new(connections: Arc<Connections>) -> Arc<Self> {
         let state = Mutex::default();
-        Arc::new(Self { server, state })
+        Arc::new(Self { connections, state })
     }
 
     /// Whether the batch's handlers were chosen from the current version of the subscriptions. Uses the cached version
@@ -78,9 +78,9 @@ impl SubscriptionsVersion {
 
     async fn read_once(&self) -> Result<i64> {
         let sent = instant();
-        let mut commands = self.server.commands("read the subscriptions");
-        let found = commands.by_ids(&self.server.meta, vec![ID.into()], doc! {});
-        let found = (found.await).map_err(|error| meta_error(&self.server.meta, error))?;
+        let mut commands = self.connections.commands("read the subscriptions");
+        let found = commands.by_ids(self.connections.meta(), vec![ID.into()], doc! {});
+        let found = (found.await).map_err(|error| meta_error(self.connections.meta(), error))?;
         let version = found.first().and_then(|one| number_at(one, "version"));
         let version = version.unwrap_or(0);
         let mut state = lock(&self.state);
@@ -97,9 +97,9 @@ impl SubscriptionsVersion {
         let version = (stable_hash(&ObjectId::new().to_hex()) | 1).cast_signed();
         let update =
             doc! { "q": { "_id": ID }, "u": { "$set": { "version": version } }, "upsert": true };
-        let mut commands = self.server.commands("change the subscriptions");
+        let mut commands = self.connections.commands("change the subscriptions");
         commands
-            .write_all("update", &self.server.meta, vec![update])
+            .write_all("update", self.connections.meta(), vec![update])
             .await?;
         sleep(LIFETIME + MARGIN).await;
         Ok(())

@@ -19,10 +19,10 @@ use mongodb::options::WriteConcern;
 use mongodb::raw_batch_cursor::RawBatch;
 use relaybus::Result;
 
-use super::server::{Server, TIMEOUT};
+use super::server::TIMEOUT;
+use super::{Connections, PRIMARY};
 use crate::mongodb::encoding::documents::{Row, long};
 use crate::mongodb::error::{BAD_VALUE, DriverError, check_write_errors, code_in, malformed};
-use crate::mongodb::options::PRIMARY;
 
 const PART_BYTES: usize = 6 << 20;
 const PART_LENGTH: usize = 20_000;
@@ -60,19 +60,19 @@ impl<'a> Query<'a> {
 
 /// Sends the commands of one store operation, with a timeout for each command and optionally inside a transaction.
 pub(crate) struct Commands<'a> {
-    server: &'a Server,
+    connections: &'a Connections,
     operation: &'static str,
     limit: Duration,
     transaction: Option<&'a mut ClientSession>,
     read_concern: &'static str,
 }
 
-impl Server {
+impl Connections {
     /// Returns a sender of MongoDB commands. `operation` describes their purpose, for the error message "could not
     /// ...".
     pub(crate) fn commands(&self, operation: &'static str) -> Commands<'_> {
         Commands {
-            server: self,
+            connections: self,
             operation,
             limit: TIMEOUT,
             transaction: None,
@@ -101,7 +101,7 @@ impl<'a> Commands<'a> {
     /// none. An unsharded replica set does that anyway. It is not the default because it can be slow: a shard whose
     /// cluster time is behind the snapshot must first advance it with a write.
     pub(crate) fn in_one_snapshot(mut self) -> Self {
-        if self.server.is_sharded() {
+        if self.connections.is_sharded() {
             self.read_concern = "snapshot";
         }
         self
@@ -120,19 +120,23 @@ impl<'a> Commands<'a> {
     }
 
     pub(crate) async fn write(&mut self, mut command: Document) -> Result<Document> {
-        let (server, client_timeout) = (self.server, self.client_timeout());
+        let (connections, client_timeout) = (self.connections, self.client_timeout());
         if let Some(session) = self.transaction.as_deref_mut() {
-            let sent = server.command(command).session(session);
+            let sent = connections.command(command).session(session);
             let checked = async { check_write_errors(sent.await?) };
-            return server.call(self.operation, client_timeout, checked).await;
+            return connections
+                .call(self.operation, client_timeout, checked)
+                .await;
         }
         command.insert("maxTimeMS", self.millis());
         let concern = doc! { "w": "majority", "wtimeout": self.millis() };
         command.insert("writeConcern", concern);
-        let sent = server.command(command);
+        let sent = connections.command(command);
         let checked = async { check_write_errors(sent.await?) };
-        let result = server.call(self.operation, client_timeout, checked).await?;
-        server.record_write_time(result.get_timestamp("operationTime").ok());
+        let result = connections
+            .call(self.operation, client_timeout, checked)
+            .await?;
+        connections.record_write_time(result.get_timestamp("operationTime").ok());
         Ok(result)
     }
 
@@ -142,7 +146,7 @@ impl<'a> Commands<'a> {
         if documents.is_empty() {
             return Ok(());
         }
-        let insert = self.server.outbox.insert_many(documents);
+        let insert = self.connections.outbox.insert_many(documents);
         let client_timeout = self.client_timeout();
         let is_ordered = self.can_afford_order();
         let insert = match self.transaction.as_deref_mut() {
@@ -151,7 +155,7 @@ impl<'a> Commands<'a> {
                 .ordered(false)
                 .write_concern(WriteConcern::majority()),
         };
-        self.server
+        self.connections
             .call(self.operation, client_timeout, insert.into_future())
             .await
             .map(drop)
@@ -175,7 +179,7 @@ impl<'a> Commands<'a> {
     /// Whether ordered writes are cheap. On a sharded cluster they are not: `mongos` splits an ordered write wherever
     /// the target shard changes, which costs a round trip for about every second document.
     fn can_afford_order(&self) -> bool {
-        !self.server.is_sharded()
+        !self.connections.is_sharded()
     }
 
     /// Applies each pair of filter and update, in order, to all matching outbox documents. Returns how many matched.
@@ -183,8 +187,12 @@ impl<'a> Commands<'a> {
         let statements = changes
             .into_iter()
             .map(|(filter, change)| doc! { "q": filter, "u": change, "multi": true });
-        self.write_all("update", self.server.outbox.name(), statements.collect())
-            .await
+        self.write_all(
+            "update",
+            self.connections.outbox.name(),
+            statements.collect(),
+        )
+        .await
     }
 
     /// Deletes all outbox documents that match each filter, in order. Returns how many were deleted.
@@ -192,8 +200,12 @@ impl<'a> Commands<'a> {
         let statements = filters
             .into_iter()
             .map(|filter| doc! { "q": filter, "limit": 0 });
-        self.write_all("delete", self.server.outbox.name(), statements.collect())
-            .await
+        self.write_all(
+            "delete",
+            self.connections.outbox.name(),
+            statements.collect(),
+        )
+        .await
     }
 
     pub(crate) async fn write_all(
@@ -215,7 +227,7 @@ impl<'a> Commands<'a> {
     /// Reads the outbox documents with these ids, without their payloads and headers. Ids that do not exist are
     /// skipped.
     pub(crate) async fn row_states(&mut self, ids: Vec<Bson>) -> Result<Vec<Row>> {
-        let outbox = self.server.outbox.name();
+        let outbox = self.connections.outbox.name();
         rows(self.by_ids(outbox, ids, doc! { "p": 0, "hd": 0 }).await?)
     }
 
@@ -276,10 +288,11 @@ impl<'a> Commands<'a> {
             return Ok(0);
         }
         let limit = i64::try_from(max).unwrap_or(0);
-        let count = doc! { "count": self.server.outbox.name(), "query": filter, "limit": limit };
+        let count =
+            doc! { "count": self.connections.outbox.name(), "query": filter, "limit": limit };
         let send = |count| {
-            let sent = self.server.command(self.as_read(count)).into_future();
-            self.server
+            let sent = self.connections.command(self.as_read(count)).into_future();
+            self.connections
                 .call(self.operation, self.client_timeout(), sent)
         };
         let result = match send(hinted(&count, index)).await {
@@ -291,10 +304,10 @@ impl<'a> Commands<'a> {
     }
 
     async fn read(&mut self, command: Document) -> Result<Vec<RawDocumentBuf>> {
-        let (server, client_timeout) = (self.server, self.client_timeout());
+        let (connections, client_timeout) = (self.connections, self.client_timeout());
         let read = self.as_read(command);
-        let all = all_of(server, read, self.transaction.as_deref_mut());
-        server
+        let all = all_of(connections, read, self.transaction.as_deref_mut());
+        connections
             .call(self.operation, client_timeout, all.boxed())
             .await
     }
@@ -302,7 +315,7 @@ impl<'a> Commands<'a> {
     fn as_read(&self, mut command: Document) -> Document {
         if self.transaction.is_none() {
             let mut concern = doc! { "level": self.read_concern };
-            if let Some(time) = self.server.last_write_time() {
+            if let Some(time) = self.connections.last_write_time() {
                 concern.insert("afterClusterTime", time);
             }
             command.insert("readConcern", concern);
@@ -313,11 +326,11 @@ impl<'a> Commands<'a> {
 }
 
 async fn all_of(
-    server: &Server,
+    connections: &Connections,
     command: Document,
     session: Option<&mut ClientSession>,
 ) -> Result<Vec<RawDocumentBuf>, DriverError> {
-    let sent = server
+    let sent = connections
         .db
         .run_cursor_command(command)
         .selection_criteria(PRIMARY);

@@ -1,17 +1,91 @@
-//! Communication with the MongoDB server: commands, the estimate of its clock, and transactions.
+//! Communication with the MongoDB server: commands, and the estimate of its clock.
 
 pub(super) mod clock;
 pub(super) mod commands;
-pub(super) mod handler_sessions;
-pub(super) mod key_locks;
-mod own_sessions;
 pub(super) mod server;
-pub(super) mod transaction;
-mod transaction_number;
 pub(super) mod url;
 
 use std::hash::{BuildHasher, RandomState};
+use std::sync::atomic::AtomicBool;
 use std::sync::{Mutex, MutexGuard, PoisonError};
+
+use mongodb::bson::RawDocumentBuf;
+use mongodb::options::{ReadPreference, SelectionCriteria};
+use mongodb::{Collection, Database, bson};
+
+use self::clock::ServerClock;
+
+pub(super) const PRIMARY: SelectionCriteria =
+    SelectionCriteria::ReadPreference(ReadPreference::Primary);
+
+/// The store's database and collections, and what this process has learned about the server.
+#[derive(Debug)]
+pub(crate) struct Connections {
+    db: Database,
+    outbox: Collection<RawDocumentBuf>,
+    keys: String,
+    sessions: String,
+    pauses: String,
+    rate_limits: String,
+    timers: String,
+    actions: String,
+    reports: String,
+    meta: String,
+    clock: ServerClock,
+    /// The operation time of this store's latest acknowledged write command or commit. Reads pass it as
+    /// `afterClusterTime`, so that they see that write even after a failover.
+    last_write_time: Mutex<Option<bson::Timestamp>>,
+    is_supported: AtomicBool,
+    is_sharded: AtomicBool,
+    is_down: AtomicBool,
+    is_closed: AtomicBool,
+}
+
+impl Connections {
+    pub(crate) fn database(&self) -> &Database {
+        &self.db
+    }
+
+    pub(crate) fn outbox(&self) -> &Collection<RawDocumentBuf> {
+        &self.outbox
+    }
+
+    pub(crate) fn clock(&self) -> &ServerClock {
+        &self.clock
+    }
+
+    pub(crate) fn keys(&self) -> &str {
+        &self.keys
+    }
+
+    pub(crate) fn sessions(&self) -> &str {
+        &self.sessions
+    }
+
+    pub(crate) fn pauses(&self) -> &str {
+        &self.pauses
+    }
+
+    pub(crate) fn rate_limits(&self) -> &str {
+        &self.rate_limits
+    }
+
+    pub(crate) fn timers(&self) -> &str {
+        &self.timers
+    }
+
+    pub(crate) fn actions(&self) -> &str {
+        &self.actions
+    }
+
+    pub(crate) fn reports(&self) -> &str {
+        &self.reports
+    }
+
+    pub(crate) fn meta(&self) -> &str {
+        &self.meta
+    }
+}
 
 pub(super) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)

@@ -5,16 +5,15 @@ use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
+use mongodb::Database;
 use mongodb::action::RunCommand;
-use mongodb::bson::{self, Document, RawDocumentBuf, doc};
-use mongodb::{Collection, Database};
+use mongodb::bson::{self, Document, doc};
 use relaybus::{Error, Result, clock::Timestamp};
 
 use super::clock::ServerClock;
-use super::lock;
+use super::{Connections, PRIMARY, lock};
 use crate::background::{instant, timeout};
 use crate::mongodb::error::{DriverError, is_interrupted, is_outage, store_error, timed_out};
-use crate::mongodb::options::PRIMARY;
 
 /// The default timeout of a command. It is long enough to outlast the election of a new primary.
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(30);
@@ -22,29 +21,7 @@ pub(crate) const TIMEOUT: Duration = Duration::from_secs(30);
 /// The wire protocol version of MongoDB 6.0, the oldest supported release.
 const OLDEST_WIRE_VERSION: i32 = 17;
 
-#[derive(Debug)]
-pub(crate) struct Server {
-    pub(crate) db: Database,
-    pub(crate) outbox: Collection<RawDocumentBuf>,
-    pub(crate) keys: String,
-    pub(crate) sessions: String,
-    pub(crate) pauses: String,
-    pub(crate) rate_limits: String,
-    pub(crate) timers: String,
-    pub(crate) actions: String,
-    pub(crate) reports: String,
-    pub(crate) meta: String,
-    pub(crate) clock: ServerClock,
-    /// The operation time of this store's latest acknowledged write command or commit. Reads pass it as
-    /// `afterClusterTime`, so that they see that write even after a failover.
-    last_write_time: Mutex<Option<bson::Timestamp>>,
-    is_supported: AtomicBool,
-    is_sharded: AtomicBool,
-    is_down: AtomicBool,
-    is_closed: AtomicBool,
-}
-
-impl Server {
+impl Connections {
     pub(crate) fn new(db: Database, prefix: &str) -> Self {
         Self {
             outbox: db.collection(&format!("{prefix}outbox")),

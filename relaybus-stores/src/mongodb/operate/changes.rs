@@ -12,15 +12,15 @@ use relaybus::registry::HandlerId;
 use relaybus::store::operate::Delivery;
 use relaybus::{Result, clock::Timestamp};
 
+use super::Operator;
 use crate::mongodb::connection::commands::{Commands, id_parts};
+use crate::mongodb::dispatch::settle::dead_letter_update;
 use crate::mongodb::encoding::documents::{
     Row, bucket_of, due_field, event_id, lane, queue_fields, separate_id, without_delivery,
 };
 use crate::mongodb::error::malformed;
-use crate::mongodb::inner::Inner;
-use crate::mongodb::settle::dead_letter_update;
 
-impl Inner {
+impl Operator {
     pub(super) async fn requeue(
         &self,
         commands: &mut Commands<'_>,
@@ -95,7 +95,7 @@ impl Inner {
         let fields = doc! { "n": 1, "t": 1, "k": 1, "ko": 1, "b": 1, "hs": 1, "da": 1, "hd": 1 };
         let (mut deliveries, mut gains) = (Vec::new(), Vec::new());
         for found in commands
-            .by_ids(self.server.outbox.name(), ids, fields)
+            .by_ids(self.db.connections.outbox().name(), ids, fields)
             .await?
         {
             let row = Row::read(&found).map_err(malformed)?;

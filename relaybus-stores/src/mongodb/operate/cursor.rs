@@ -9,9 +9,9 @@ use relaybus::Result;
 use relaybus::store::operate::{Page, invalid_cursor};
 use relaybus::store::stable_hash;
 
+use super::Operator;
 use crate::mongodb::encoding::documents::{Row, number_at};
 use crate::mongodb::error::malformed;
-use crate::mongodb::inner::Inner;
 
 /// The number of extra documents that are read for each page, because the index order can have ties. Processes that
 /// publish in the same microsecond may give their events the same position (the number that orders stored events). The
@@ -33,7 +33,7 @@ pub(super) struct IndexRange {
 /// The values are negated in a descending listing, so the key always increases from page to page.
 type PageCursor = Vec<i64>;
 
-impl Inner {
+impl Operator {
     /// Reads the page that follows the cursor `after`. The page merges the documents of all `index_ranges` by their
     /// sort keys. Every range must therefore have the same number of sort fields, with comparable values at each
     /// position. The fields in `hidden` are omitted from the documents.
@@ -50,7 +50,11 @@ impl Inner {
             let mut left = limit.saturating_add(MAX_POSITION_TIES);
             for range in index_range.ranges(after.as_deref()) {
                 let filter = doc! { "$and": [&index_range.filter, range] };
-                let mut query = self.server.query(filter).top(left, index_range.sort());
+                let mut query = self
+                    .db
+                    .connections
+                    .query(filter)
+                    .top(left, index_range.sort());
                 if !hidden.is_empty() {
                     query = query.then(doc! { "$unset": hidden.to_vec() });
                 }

@@ -10,9 +10,9 @@ use relaybus::registry::HandlerId;
 use relaybus::store::operate::{Count, DeadGroup, DeadRange, ErrorId};
 use relaybus::{Result, clock::Timestamp};
 
+use super::Operator;
 use crate::mongodb::connection::commands::Query;
 use crate::mongodb::encoding::documents::{long, number_at};
-use crate::mongodb::inner::Inner;
 
 /// How many error groups (dead letters with the same kind of error) are counted in one query. Sharing a query is
 /// cheaper, because planning a query costs the server as much as reading a hundred index entries, and if there are many
@@ -23,7 +23,7 @@ use crate::mongodb::inner::Inner;
 /// query.
 const GROUPS_PER_QUERY: usize = 25;
 
-impl Inner {
+impl Operator {
     pub(super) async fn read_groups(
         &self,
         handler: Option<&HandlerId>,
@@ -116,7 +116,8 @@ impl Inner {
     }
 
     fn group_range(&self, handler: &HandlerId, from: i32, to: i32) -> Query<'_> {
-        self.server
+        self.db
+            .connections
             .query(doc! { "h": handler.as_str(), "e": { "$gte": from, "$lte": to } })
     }
 }

@@ -5,17 +5,17 @@ use relaybus::Result;
 use relaybus::event::EventId;
 use relaybus::store::operate::{EventSearch, Page, StoredEvent};
 
+use super::Operator;
 use super::cursor::IndexRange;
 use crate::ids::{uuid_bytes, uuid_text};
 use crate::mongodb::connection::commands::rows;
 use crate::mongodb::encoding::documents::{Row, event_id};
-use crate::mongodb::inner::Inner;
 
 /// The number of `char::MAX` characters that are appended to a prefix to form the upper bound of a prefix search. No
 /// event id is this long, so every id that starts with the prefix sorts below the bound.
 const MAX_ID_LENGTH: usize = 257;
 
-impl Inner {
+impl Operator {
     pub(super) async fn read_events(
         &self,
         search: EventSearch<'_>,
@@ -26,13 +26,14 @@ impl Inner {
             EventSearch::Ids(ids) => {
                 let ids = ids.iter().map(event_id).collect();
                 let found = commands
-                    .by_ids(self.server.outbox.name(), ids, doc! {})
+                    .by_ids(self.db.connections.outbox().name(), ids, doc! {})
                     .await?;
                 (rows(found)?, None)
             }
             EventSearch::Prefix(prefix) => {
                 let first = |ids| {
-                    self.server
+                    self.db
+                        .connections
                         .query(doc! { "_id": ids })
                         .top(limit.max(1), doc! { "_id": 1 })
                 };

@@ -19,14 +19,14 @@ use mongodb::bson::{Document, RawDocumentBuf, doc, oid::ObjectId};
 use relaybus::Result;
 use relaybus::registry::HandlerId;
 
+use super::Operator;
 use super::changes::{copy_for, remove};
 use crate::mongodb::connection::commands::Commands;
+use crate::mongodb::dispatch::lease::document::bucket_id;
 use crate::mongodb::encoding::documents::{BUCKETS, Row, event_id, separate_id};
 use crate::mongodb::error::malformed;
-use crate::mongodb::inner::Inner;
-use crate::mongodb::lease::document::bucket_id;
 
-impl Inner {
+impl Operator {
     /// Reassigns up to `limit` deliveries from the handler `from` to `to`, and returns how many it removed from `from`,
     /// including duplicates that it deleted because `to` already had the event. Returns `None`, and changes nothing,
     /// while any session runs the handler `from`.
@@ -41,7 +41,7 @@ impl Inner {
         if from == to {
             return Ok(Some(0));
         }
-        let peers = self.peers(commands).await?;
+        let peers = self.sessions.peers(commands).await?;
         if peers.iter().any(|peer| peer.handlers.contains(from)) {
             return Ok(None);
         }
@@ -87,7 +87,7 @@ impl Inner {
     }
 
     async fn hold_buckets(&self, commands: &mut Commands<'_>, handler: &HandlerId) -> Result<()> {
-        let (sessions, id) = (&self.server.sessions, ObjectId::new());
+        let (sessions, id) = (self.db.connections.sessions(), ObjectId::new());
         let all: Vec<_> = (0..)
             .take(BUCKETS)
             .map(|bucket| bucket_id(handler, bucket))
@@ -119,7 +119,8 @@ impl Inner {
         ] {
             filter.insert("h", from.as_str());
             let first = self
-                .server
+                .db
+                .connections
                 .query(filter)
                 .top(limit, order)
                 .then(doc! { "$unset": ["p", "hd"] });

@@ -15,10 +15,10 @@ use relaybus::store::{
     EventPage, EventQuery, Lease, MAX_PAGE,
 };
 
+use super::Operator;
 use crate::mongodb::connection::commands::{Query, id_parts, rows};
+use crate::mongodb::dispatch::lease::document::epoch_of;
 use crate::mongodb::encoding::documents::{PARKED, Row, event_id, id_of};
-use crate::mongodb::inner::Inner;
-use crate::mongodb::lease::document::epoch_of;
 
 const LISTING: &str = "list what is stored";
 
@@ -34,11 +34,11 @@ pub(crate) fn with_field(time: &str) -> Document {
     doc! { "h": { "$gte": "" }, time: { "$gte": i64::MIN } }
 }
 
-impl Inner {
+impl Operator {
     pub(crate) async fn list_deliveries(&self, query: &DeliveryQuery) -> Result<DeliveryPage> {
         let limit = query.limit.clamp(1, MAX_PAGE);
         let processing = self.processing().await?;
-        let mut commands = self.server.commands(LISTING);
+        let mut commands = self.db.connections.commands(LISTING);
         let mut found = Vec::new();
         let queries = self.listed(query, limit, &processing);
         for row in rows(commands.fetch(queries).await?)? {
@@ -82,7 +82,7 @@ impl Inner {
         mut limit: usize,
         processing: &Processing,
     ) -> Vec<Query<'_>> {
-        let history = self.options.history.then(|| with_field("z"));
+        let history = self.db.options.history.then(|| with_field("z"));
         let states: Vec<Document> = match query.status {
             None => ["u", "d", "x"]
                 .map(with_field)
@@ -106,7 +106,8 @@ impl Inner {
             Some(DeliveryStatus::Completed) => history.into_iter().collect(),
         };
         let first = |state| {
-            self.server
+            self.db
+                .connections
                 .query(doc! { "$and": conditions(query, state) })
                 .top(limit + 1, doc! { "n": 1, "h": 1 })
                 .then(doc! { "$project": { "p": 0, "hd": 0 } })
@@ -115,9 +116,9 @@ impl Inner {
     }
 
     async fn processing(&self) -> Result<Processing> {
-        let mut commands = self.server.commands(LISTING);
+        let mut commands = self.db.connections.commands(LISTING);
         let mut processing = Processing::new();
-        for session in self.peers(&mut commands).await? {
+        for session in self.sessions.peers(&mut commands).await? {
             for held in session.in_flight(&mut commands).await? {
                 let lease = held.row.lease(epoch_of(&session.lease.owner));
                 processing.extend(lease.map(|lease| (lease.delivery_id(), lease)));
@@ -144,10 +145,17 @@ impl Inner {
             }
             if events.len() <= limit {
                 let page = self
-                    .server
+                    .db
+                    .connections
                     .query(filter)
                     .top(limit + 1 - events.len(), doc! { "_id": 1 });
-                let mut found = rows(self.server.commands(LISTING).fetch(vec![page]).await?)?;
+                let mut found = rows(
+                    self.db
+                        .connections
+                        .commands(LISTING)
+                        .fetch(vec![page])
+                        .await?,
+                )?;
                 events.extend(found.iter_mut().filter_map(Row::take_event));
             }
         }

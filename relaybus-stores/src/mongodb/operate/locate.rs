@@ -9,16 +9,20 @@ use relaybus::event::EventId;
 use relaybus::store::DeliveryId;
 use relaybus::store::operate::{Chain, Counting, Delivery, Located};
 
+use super::Operator;
 use super::events::stored_event;
 use crate::mongodb::connection::commands::rows;
 use crate::mongodb::encoding::documents::{Row, event_id, separate_id};
-use crate::mongodb::inner::Inner;
 
-impl Inner {
+impl Operator {
     pub(super) async fn read_located(&self, id: &EventId) -> Result<Option<Located>> {
         let mut commands = self.admin_commands();
         let found = commands
-            .by_ids(self.server.outbox.name(), vec![event_id(id)], doc! {})
+            .by_ids(
+                self.db.connections.outbox().name(),
+                vec![event_id(id)],
+                doc! {},
+            )
             .await?;
         let mut found = rows(found)?;
         let Some(event) = found.first_mut().and_then(stored_event) else {
@@ -79,7 +83,8 @@ impl Inner {
         first.truncate(1);
         if first.is_empty() {
             let earliest = self
-                .server
+                .db
+                .connections
                 .query(of_key("$gte", i64::MIN))
                 .top(1, doc! { "n": 1 });
             first = rows(commands.fetch_hinted("order", earliest).await?)?;

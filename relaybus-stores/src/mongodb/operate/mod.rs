@@ -40,55 +40,101 @@ mod sessions;
 mod step;
 mod subscriptions;
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use relaybus::Result;
 use relaybus::clock::Timestamp;
+use relaybus::store::RateLimit;
 use relaybus::store::operate::{Answer, Count, Counting, DatabaseProblem, DeadRange};
+use tokio::sync::Semaphore;
 
+use super::append::Publisher;
 use super::connection::commands::Commands;
-use super::inner::Inner;
+use super::db::Db;
+use super::dispatch::Sessions;
+use super::retention::Retention;
+use super::schema::Schema;
+use super::transaction::Transactions;
 use crate::admin_store::admin_store;
 use crate::optional_steps::index_problem;
 
 /// The timeout of a command that counts without a limit, which can take long on a large outbox.
 const EXACT_COUNT_TIMEOUT: Duration = Duration::from_secs(3_600);
 
+/// The maximum number of concurrent admin queries. Each occupies a connection, and the driver's default pool has only
+/// ten.
+const MAX_ADMIN_QUERIES: usize = 4;
+
 admin_store! {
-    for Inner;
-    description: Inner::describe;
-    purge_slack: super::settle::COMPLETION_SLACK;
+    for Operator;
+    description: Operator::describe;
+    purge_slack: super::retention::purge::COMPLETION_SLACK;
     lists_newest_first: true;
-    Inner::with_query_permit {
-        queues: Inner::read_queues,
-        count_retries: Inner::read_retries,
-        page: Inner::read_page,
-        parked: Inner::read_parked,
-        locate: Inner::read_located,
-        locate_deliveries: Inner::read_deliveries,
-        chain: Inner::read_chain,
-        dead_groups: Inner::read_groups,
-        count_dead: Inner::read_dead_count,
-        count_completed: Inner::read_completed,
-        events: Inner::read_events,
-        sessions: Inner::read_sessions,
-        pauses: Inner::read_pauses,
-        rate_limits: Inner::list_rate_limits,
-        database_problems: Inner::read_problems,
-        records: Inner::read_records,
-        reports: Inner::read_reports,
-        report_time: Inner::read_report_time,
+    Operator::with_query_permit {
+        queues: Operator::read_queues,
+        count_retries: Operator::read_retries,
+        page: Operator::read_page,
+        parked: Operator::read_parked,
+        locate: Operator::read_located,
+        locate_deliveries: Operator::read_deliveries,
+        chain: Operator::read_chain,
+        dead_groups: Operator::read_groups,
+        count_dead: Operator::read_dead_count,
+        count_completed: Operator::read_completed,
+        events: Operator::read_events,
+        sessions: Operator::read_sessions,
+        pauses: Operator::read_pauses,
+        rate_limits: Operator::read_rate_limits,
+        database_problems: Operator::read_problems,
+        records: Operator::read_records,
+        reports: Operator::read_reports,
+        report_time: Operator::read_report_time,
     }
-    Inner::boxed {
-        put_reports: Inner::write_reports,
-        delete_reports: Inner::remove_reports,
-        step: Inner::apply_step,
+    Operator::boxed {
+        put_reports: Operator::write_reports,
+        delete_reports: Operator::remove_reports,
+        step: Operator::apply_step,
     }
 }
 
-impl Inner {
+/// Runs admin queries and actions, and changes subscriptions.
+#[derive(Debug)]
+pub(crate) struct Operator {
+    db: Arc<Db>,
+    schema: Arc<Schema>,
+    transactions: Arc<Transactions>,
+    publisher: Arc<Publisher>,
+    retention: Arc<Retention>,
+    sessions: Arc<Sessions>,
+    admin_query_permits: Semaphore,
+}
+
+impl Operator {
+    pub(crate) fn new(
+        db: Arc<Db>,
+        schema: Arc<Schema>,
+        transactions: Arc<Transactions>,
+        publisher: Arc<Publisher>,
+        retention: Arc<Retention>,
+        sessions: Arc<Sessions>,
+    ) -> Self {
+        Self {
+            db,
+            schema,
+            transactions,
+            publisher,
+            retention,
+            sessions,
+            admin_query_permits: Semaphore::new(MAX_ADMIN_QUERIES),
+        }
+    }
+
     fn describe(&self) -> String {
-        format!("MongoDB, database {}", self.server.db.name())
+        format!(
+            "MongoDB, database {}",
+            self.db.connections.database().name()
+        )
     }
 
     async fn read_dead_count(&self, range: &DeadRange, counting: Counting) -> Result<Count> {
@@ -96,9 +142,13 @@ impl Inner {
             .await
     }
 
+    async fn read_rate_limits(&self) -> Result<Vec<RateLimit>> {
+        self.sessions.list_rate_limits().await
+    }
+
     async fn read_problems(&self, _now: Timestamp) -> Result<Vec<DatabaseProblem>> {
         Ok(Vec::from_iter(index_problem(
-            &self.missing_index_names().await?,
+            &self.schema.missing_index_names().await?,
         )))
     }
 
@@ -118,7 +168,7 @@ impl Inner {
     }
 
     fn admin_commands(&self) -> Commands<'_> {
-        self.server.commands("run an admin query")
+        self.db.connections.commands("run an admin query")
     }
 
     /// Returns a command sender with a suitable timeout for this kind of count, and the number at which counting stops.

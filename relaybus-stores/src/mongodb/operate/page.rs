@@ -10,14 +10,14 @@ use relaybus::store::DeliveryStatus;
 use relaybus::store::operate::{Delivery, Failure, Listing, Page};
 use relaybus::{Result, observe::ErrorInfo};
 
+use super::Operator;
 use super::cursor::IndexRange;
 use super::dead::range_filter;
 use super::sessions::Holders;
 use crate::mongodb::connection::commands::rows;
 use crate::mongodb::encoding::documents::{PARKED, Row, event_id};
-use crate::mongodb::inner::Inner;
 
-impl Inner {
+impl Operator {
     pub(super) async fn read_page(
         &self,
         listing: &Listing,
@@ -60,7 +60,7 @@ impl Inner {
             .filter_map(|row| row.event_id.as_ref().map(event_id))
             .collect();
         let events = commands
-            .by_ids(self.server.outbox.name(), ids, doc! { "at": 1 })
+            .by_ids(self.db.connections.outbox().name(), ids, doc! { "at": 1 })
             .await?;
         let stored: HashMap<_, _> = rows(events)?
             .into_iter()

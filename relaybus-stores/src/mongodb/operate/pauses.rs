@@ -6,14 +6,14 @@ use relaybus::event::OrderingKey;
 use relaybus::store::operate::{Pause, PauseTarget};
 use relaybus::{Result, clock::Timestamp, registry::HandlerId};
 
+use super::Operator;
 use crate::mongodb::connection::commands::{Commands, Query};
+use crate::mongodb::dispatch::lease::paused::target_in;
 use crate::mongodb::encoding::documents::number_at;
-use crate::mongodb::inner::Inner;
-use crate::mongodb::lease::paused::target_in;
 
-impl Inner {
+impl Operator {
     pub(super) async fn read_pauses(&self) -> Result<Vec<Pause>> {
-        let query = Query::on(&self.server.pauses, doc! {});
+        let query = Query::on(self.db.connections.pauses(), doc! {});
         let all = self.admin_commands().fetch(vec![query]).await?;
         let pauses = all.iter().filter_map(|pause| {
             let text = |name| pause.get_str(name).unwrap_or_default().to_owned();
@@ -29,13 +29,13 @@ impl Inner {
 
     pub(super) async fn pause(&self, commands: &mut Commands<'_>, pause: &Pause) -> Result<usize> {
         let mut document = named(&pause.target);
-        let known = Query::on(&self.server.pauses, document.clone());
+        let known = Query::on(self.db.connections.pauses(), document.clone());
         if !commands.fetch(vec![known]).await?.is_empty() {
             return Ok(0);
         }
         document.extend(doc! { "since": pause.since.as_micros(), "actor": &pause.actor, "reason": &pause.reason });
         commands
-            .write(doc! { "insert": &self.server.pauses, "documents": [document] })
+            .write(doc! { "insert": self.db.connections.pauses(), "documents": [document] })
             .await?;
         Ok(1)
     }
@@ -48,10 +48,10 @@ impl Inner {
     ) -> Result<usize> {
         let statement = doc! { "q": named(target), "limit": 0 };
         let mut affected = commands
-            .write_all("delete", &self.server.pauses, vec![statement])
+            .write_all("delete", self.db.connections.pauses(), vec![statement])
             .await?;
         if let Some(handler) = limited {
-            affected += self.end_rate_limits(commands, handler).await?;
+            affected += self.sessions.end_rate_limits(commands, handler).await?;
         }
         Ok(affected.min(1))
     }

@@ -8,12 +8,12 @@ use relaybus::registry::HandlerId;
 use relaybus::store::operate::{Count, Counting, Queue};
 use relaybus::{Result, clock::Timestamp};
 
+use super::Operator;
 use super::listing::with_field;
 use crate::mongodb::connection::commands::rows;
 use crate::mongodb::encoding::documents::{PARKED, number_at};
-use crate::mongodb::inner::Inner;
 
-impl Inner {
+impl Operator {
     pub(super) async fn read_queues(
         &self,
         counting: Counting,
@@ -62,7 +62,8 @@ impl Inner {
             let not_due = doc! { "h": handler.as_str(), field: { "$gt": now, "$ne": PARKED } };
             later += commands.count(index, not_due, room(later)).await?;
             let first = self
-                .server
+                .db
+                .connections
                 .query(those(field, "$lte", now))
                 .top(held.len() + 1, doc! { field: 1 });
             oldest.push(first.then(doc! { "$project": { "_id": 0, field: 1 } }));
@@ -94,7 +95,8 @@ impl Inner {
         let keyed = doc! { "h": handler, "d": { "$gt": after, "$ne": PARKED }, "a": { "$gt": 0 } };
         let keyed = Count::up_to(commands.count("failing", keyed, max).await?, max);
         let mut later = self
-            .server
+            .db
+            .connections
             .query(doc! { "h": handler, "u": { "$gt": after } });
         if let Ok(max) = i64::try_from(max) {
             later = later.then(doc! { "$limit": max });
@@ -126,7 +128,8 @@ impl Inner {
         let mut queries = Vec::new();
         for &field in fields {
             let jumps = self
-                .server
+                .db
+                .connections
                 .query(with_field(field))
                 .then(doc! { "$sort": { "h": 1 } })
                 .then(doc! { "$group": { "_id": "$h" } });
@@ -145,7 +148,7 @@ impl Inner {
     }
 
     pub(super) async fn read_completed(&self) -> Result<u64> {
-        if !self.options.history {
+        if !self.db.options.history {
             return Ok(0);
         }
         let count = self.count("history", with_field("z"), Counting::Exact);

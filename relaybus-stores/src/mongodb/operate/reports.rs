@@ -7,11 +7,11 @@ use mongodb::bson::{Document, doc};
 use relaybus::store::operate::{Existing, Report, ReportKind};
 use relaybus::{Result, clock::Timestamp};
 
+use super::Operator;
 use crate::mongodb::connection::commands::Query;
 use crate::mongodb::encoding::documents::{long, number_at};
-use crate::mongodb::inner::Inner;
 
-impl Inner {
+impl Operator {
     pub(super) async fn write_reports(&self, reports: &[Report], existing: Existing) -> Result<()> {
         let set = match existing {
             Existing::Replace => "$set",
@@ -28,9 +28,9 @@ impl Inner {
             let filter = doc! { "kind": *kind as i32, "at": at.as_micros(), "name": name };
             statements.push(doc! { "q": filter, "u": { set: { "body": body } }, "upsert": true });
         }
-        let mut commands = self.server.commands("write reports");
+        let mut commands = self.db.connections.commands("write reports");
         commands
-            .write_all("update", &self.server.reports, statements)
+            .write_all("update", self.db.connections.reports(), statements)
             .await
             .map(drop)
     }
@@ -41,7 +41,7 @@ impl Inner {
         range: Range<Timestamp>,
         limit: usize,
     ) -> Result<Vec<Report>> {
-        let latest = Query::on(&self.server.reports, range_filter(kind, range))
+        let latest = Query::on(self.db.connections.reports(), range_filter(kind, range))
             .top(limit.max(1), doc! { "at": -1 });
         let found = self.admin_commands().fetch(vec![latest]).await?;
         let reports = found.iter().take(limit).filter_map(|report| {
@@ -60,7 +60,7 @@ impl Inner {
         kind: ReportKind,
         newer: usize,
     ) -> Result<Option<Timestamp>> {
-        let query = Query::on(&self.server.reports, doc! { "kind": kind as i32 })
+        let query = Query::on(self.db.connections.reports(), doc! { "kind": kind as i32 })
             .top(newer + 1, doc! { "at": -1 })
             .then(doc! { "$skip": long(newer) });
         let found = self.admin_commands().fetch(vec![query]).await?.pop();
@@ -78,9 +78,9 @@ impl Inner {
             filter.insert("name", name);
         }
         let statement = doc! { "q": filter, "limit": 0 };
-        let mut commands = self.server.commands("delete reports");
+        let mut commands = self.db.connections.commands("delete reports");
         commands
-            .write_all("delete", &self.server.reports, vec![statement])
+            .write_all("delete", self.db.connections.reports(), vec![statement])
             .await
             .map(drop)
     }

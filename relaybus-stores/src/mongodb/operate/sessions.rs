@@ -8,11 +8,11 @@ use relaybus::registry::HandlerId;
 use relaybus::store::operate::Session;
 use relaybus::{Result, clock::Timestamp};
 
+use super::Operator;
 use crate::mongodb::connection::commands::{Commands, Query};
+use crate::mongodb::dispatch::lease::document::SessionDocument;
+use crate::mongodb::dispatch::lease::takeover::own_clock;
 use crate::mongodb::encoding::documents::{Row, number_at};
-use crate::mongodb::inner::Inner;
-use crate::mongodb::lease::document::SessionDocument;
-use crate::mongodb::lease::takeover::own_clock;
 
 /// A lookup of which session holds a delivery. Each session is paired with the `_id` and claim counter of every
 /// delivery that its document lists.
@@ -29,7 +29,7 @@ impl Holders {
     }
 }
 
-impl Inner {
+impl Operator {
     pub(super) async fn read_sessions(
         &self,
         now: Timestamp,
@@ -37,7 +37,8 @@ impl Inner {
     ) -> Result<Vec<Session>> {
         let fields =
             doc! { "x": 1, "ls": 1, "ck": 1, "hs": 1, "millis": { "$subtract": ["$$NOW", "$r"] } };
-        let all = Query::on(&self.server.sessions, doc! {}).then(doc! { "$project": fields });
+        let all =
+            Query::on(self.db.connections.sessions(), doc! {}).then(doc! { "$project": fields });
         let mut sessions = Vec::new();
         for document in self.admin_commands().fetch(vec![all]).await? {
             let SessionDocument {
@@ -72,7 +73,7 @@ impl Inner {
         if rows.iter().all(|row| row.bucket.is_none()) {
             return Ok(holders);
         }
-        for peer in self.peers(commands).await? {
+        for peer in self.sessions.peers(commands).await? {
             if rows.iter().any(|row| peer.owns(row)) {
                 let listed = peer
                     .listed()
@@ -91,7 +92,7 @@ impl Inner {
         handler: Option<&HandlerId>,
     ) -> Result<Vec<Row>> {
         let mut held = Vec::new();
-        for peer in self.peers(commands).await? {
+        for peer in self.sessions.peers(commands).await? {
             if handler.is_none_or(|handler| peer.handlers.contains(handler)) {
                 let in_flight = peer.in_flight(commands).await?;
                 held.extend(in_flight.into_iter().map(|one| one.row));

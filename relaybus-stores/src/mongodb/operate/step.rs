@@ -12,16 +12,15 @@ use relaybus::Result;
 use relaybus::store::operate::{Edit, Edits, Record};
 use relaybus::store::{AfterCrash, StoreTransaction};
 
+use super::Operator;
 use super::changes::{is_dead, is_pending};
 use crate::mongodb::connection::commands::{Commands, Query};
-use crate::mongodb::connection::lock;
 use crate::mongodb::connection::server::TIMEOUT;
-use crate::mongodb::connection::transaction::Backoff;
+use crate::mongodb::dispatch::lease::takeover::Takeover;
 use crate::mongodb::encoding::documents::number_at;
 use crate::mongodb::error::{DUPLICATE, can_retry_transaction, code_in};
-use crate::mongodb::inner::Inner;
-use crate::mongodb::lease::takeover::Takeover;
 use crate::mongodb::retention::purge::PurgeCursor;
+use crate::mongodb::transaction::Backoff;
 use crate::mongodb::wakeups::{RESCAN_ALL, wake_up_document};
 
 /// The result of the changes that one transaction of an admin action has made.
@@ -34,12 +33,12 @@ struct Done {
     purge_cursor: Option<PurgeCursor>,
 }
 
-impl Inner {
+impl Operator {
     pub(super) async fn apply_step(&self, edits: Edits<'_>) -> Result<Record> {
         if edits.step.steps_before == 0 {
             // Before an action's first transaction, check that setup has run. Otherwise inserting the audit log entry
             // would create its collection without the unique index that stops a step from being applied twice.
-            self.verify().await?;
+            self.schema.verify().await?;
         }
         let mut backoff = Backoff::new(TIMEOUT);
         loop {
@@ -54,12 +53,13 @@ impl Inner {
 
     async fn try_step(&self, edits: &Edits<'_>) -> Result<Record> {
         let plan: &str = &edits.step.plan;
-        let mut transaction = self.begin_internal(None).await?;
+        let mut transaction = self.transactions.begin_internal(None).await?;
         let mut commands = self
-            .server
+            .db
+            .connections
             .commands("apply an admin action")
             .inside(&mut transaction);
-        let own = Query::on(&self.server.actions, doc! { "plan": plan });
+        let own = Query::on(self.db.connections.actions(), doc! { "plan": plan });
         let mut record = record_in(&commands.fetch(vec![own]).await?.pop().unwrap_or_default());
         let (mut done, is_next): (Done, bool) = (Done::default(), edits.follows(&record));
         if is_next {
@@ -78,10 +78,10 @@ impl Inner {
         // reached a majority of the replica set, so that a failover cannot roll it back.
         transaction.commit().await?;
         if let Some(cursor) = done.purge_cursor {
-            *lock(&self.purge_cursor) = cursor;
+            self.retention.set_cursor(cursor);
         }
         if done.wakes {
-            self.wakeups.notify_all(RESCAN_ALL);
+            self.db.wakeups.notify_all(RESCAN_ALL);
         }
         Ok(record)
     }
@@ -113,14 +113,16 @@ impl Inner {
                         at: now,
                         lease_ends: None,
                     };
-                    let ending = self.remove_session(commands, filter, &at_once, Some(takeover));
+                    let ending =
+                        self.sessions
+                            .remove_session(commands, filter, &at_once, Some(takeover));
                     ending.await?.into()
                 }
                 Edit::Purge(request) => {
                     if edits.step.steps_before == 0 {
-                        *lock(&self.purge_cursor) = None;
+                        self.retention.set_cursor(None);
                     }
-                    let (purged, cursor) = self.purge_by(commands, request).await?;
+                    let (purged, cursor) = self.retention.purge_by(commands, request).await?;
                     done.affected += purged.events + purged.dead;
                     (done.has_more, done.purge_cursor) = (purged.more, Some(cursor));
                     continue;
@@ -147,9 +149,9 @@ impl Inner {
             let last = commands.fetch(vec![self.last_records(None, 1)]).await?;
             record.number = last.first().map_or(0, |last| record_in(last).number) + 1;
             document.insert("_id", record.number.cast_signed());
-            doc! { "insert": &self.server.actions, "documents": [document] }
+            doc! { "insert": self.db.connections.actions(), "documents": [document] }
         } else {
-            doc! { "update": &self.server.actions, "updates": [{ "q": { "plan": plan }, "u": document }] }
+            doc! { "update": self.db.connections.actions(), "updates": [{ "q": { "plan": plan }, "u": document }] }
         };
         commands.write(command).await.map(drop)
     }
@@ -168,8 +170,11 @@ impl Inner {
         let before = before
             .and_then(|number| number.try_into().ok())
             .unwrap_or(i64::MAX);
-        Query::on(&self.server.actions, doc! { "_id": { "$lt": before } })
-            .top(limit, doc! { "_id": -1 })
+        Query::on(
+            self.db.connections.actions(),
+            doc! { "_id": { "$lt": before } },
+        )
+        .top(limit, doc! { "_id": -1 })
     }
 }
 

@@ -14,28 +14,31 @@ use relaybus::store::subscriptions::{
 };
 use relaybus::{Result, clock::Timestamp, registry::HandlerId};
 
+use super::Operator;
 use super::cursor::IndexRange;
 use crate::mongodb::connection::commands::Query;
 use crate::mongodb::connection::server::TIMEOUT;
 use crate::mongodb::encoding::documents::{Row, number_at};
 use crate::mongodb::error::{UNAUTHORIZED, code_in, meta_error};
-use crate::mongodb::inner::Inner;
 
 const CHANGING: &str = "change the subscriptions";
 const RENEWING: &str = "renew the subscriptions of the worker's handlers";
 
-impl SubscriptionStore for Inner {
+impl SubscriptionStore for Operator {
     fn version(&self) -> Answer<'_, i64> {
-        self.subscriptions_version.read().boxed()
+        self.publisher.subscriptions_version().read().boxed()
     }
 
     fn subscriptions(&self) -> Answer<'_, Vec<Subscription>> {
         Box::pin(async {
-            let all = Query::on(&self.server.meta, doc! { "_id": { "$type": "object" } });
-            let mut commands = self.server.commands("read the subscriptions");
+            let all = Query::on(
+                self.db.connections.meta(),
+                doc! { "_id": { "$type": "object" } },
+            );
+            let mut commands = self.db.connections.commands("read the subscriptions");
             match commands.fetch(vec![all]).await {
                 Ok(found) => Ok(found.iter().filter_map(|one| subscription(one)).collect()),
-                Err(error) => Err(meta_error(&self.server.meta, error)),
+                Err(error) => Err(meta_error(self.db.connections.meta(), error)),
             }
         })
     }
@@ -58,7 +61,7 @@ impl SubscriptionStore for Inner {
     }
 
     fn advance_version(&self) -> Answer<'_, ()> {
-        self.subscriptions_version.advance().boxed()
+        self.publisher.subscriptions_version().advance().boxed()
     }
 
     fn open_transactions(&self) -> Answer<'_, Vec<String>> {
@@ -121,7 +124,7 @@ impl SubscriptionStore for Inner {
     }
 }
 
-impl Inner {
+impl Operator {
     /// Sends an `update` or `delete` command with one statement for each subscription. The closure `statement` builds
     /// each statement, and this function adds the filter that selects the subscription's document.
     fn change_all<'a>(
@@ -139,9 +142,9 @@ impl Inner {
         });
         let statements: Vec<Document> = statements.collect();
         Box::pin(async move {
-            let mut commands = self.server.commands(operation);
+            let mut commands = self.db.connections.commands(operation);
             commands
-                .write_all(command, &self.server.meta, statements)
+                .write_all(command, self.db.connections.meta(), statements)
                 .await
                 .map(drop)
         })
@@ -166,7 +169,7 @@ impl Inner {
             doc! { "$match": { "transaction": { "$exists": true } } },
             doc! { "$project": { "session": "$lsid.id", "number": "$transaction.parameters.txnNumber", "age": { "$toLong": "$transaction.timeOpenMicros" } } },
         ];
-        let admin = self.server.db.client().database("admin");
+        let admin = self.db.connections.database().client().database("admin");
         let listed = async {
             let primary = SelectionCriteria::ReadPreference(ReadPreference::Primary);
             let cursor = admin.aggregate(pipeline).selection_criteria(primary);
@@ -176,7 +179,8 @@ impl Inner {
                 .try_collect()
                 .await
         };
-        self.server
+        self.db
+            .connections
             .call("list the open transactions", TIMEOUT, listed.boxed())
             .await
     }

@@ -18,18 +18,18 @@ use relaybus::event::EventId;
 use relaybus::store::operate::Page;
 use relaybus::store::{ERASED_HEADERS, ERASED_PAYLOAD, EraseRequest};
 
+use super::Retention;
 use super::purge::separate_ids;
 use crate::mongodb::connection::commands::rows;
 use crate::mongodb::encoding::documents::{Row, event_id, long};
-use crate::mongodb::inner::Inner;
 
 const ERASING: &str = "erase payloads";
 /// The number of events that are examined per page when listing those whose payload has not been erased.
 const PAGE: usize = 2_000;
 
-impl Inner {
+impl Retention {
     pub(crate) async fn erase_payloads(&self, request: &EraseRequest<'_>) -> Result<u64> {
-        let mut commands = self.server.commands(ERASING);
+        let mut commands = self.db.connections.commands(ERASING);
         let needs_payload =
             |row: &Row| row.bucket.is_some() || (request.keeps_dead && row.died_at.is_some());
         let mut events = commands
@@ -75,13 +75,19 @@ impl Inner {
         let filter =
             doc! { "at": { "$gte": at }, "$nor": [{ "at": at, "n": { "$lte": position } }] };
         let query = self
-            .server
+            .db
+            .connections
             .query(filter)
             .top(PAGE, doc! { "at": 1, "n": 1 });
         let fields =
             doc! { "at": 1, "n": 1, "erased": { "$eq": ["$hd", { "$literal": ERASED_HEADERS }] } };
         let projected = query.then(doc! { "$project": fields });
-        let found = self.server.commands(ERASING).fetch(vec![projected]).await?;
+        let found = self
+            .db
+            .connections
+            .commands(ERASING)
+            .fetch(vec![projected])
+            .await?;
         let erased: Vec<bool> = found
             .iter()
             .map(|event| event.get_bool("erased").unwrap_or(false))

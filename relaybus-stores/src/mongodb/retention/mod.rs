@@ -2,3 +2,31 @@
 
 mod erase;
 pub(super) mod purge;
+
+use std::sync::{Arc, Mutex};
+
+use super::connection::lock;
+use super::db::Db;
+
+/// Purges and erases finished events.
+#[derive(Debug)]
+pub(crate) struct Retention {
+    db: Arc<Db>,
+    /// Where an unfinished purge of old events resumes: the storage time and the position (the number that orders
+    /// stored events) of the last event that it examined.
+    purge_cursor: Mutex<Option<(i64, i64)>>,
+}
+
+impl Retention {
+    pub(crate) fn new(db: Arc<Db>) -> Self {
+        Self {
+            db,
+            purge_cursor: Mutex::default(),
+        }
+    }
+
+    /// Sets where the next purge resumes. An admin step calls this once its own purge has committed.
+    pub(crate) fn set_cursor(&self, cursor: purge::PurgeCursor) {
+        *lock(&self.purge_cursor) = cursor;
+    }
+}

@@ -14,25 +14,33 @@
 //!   again.
 
 use std::collections::{BTreeMap, HashSet};
+use std::time::Duration;
 
 use mongodb::bson::{Bson, doc};
 use relaybus::store::{PurgeRequest, Purged};
 use relaybus::{Result, clock::Timestamp};
 
+use super::Retention;
 use crate::mongodb::connection::commands::{Commands, id_parts, rows};
 use crate::mongodb::connection::lock;
 use crate::mongodb::encoding::documents::{Row, long, separate_id, without_delivery};
-use crate::mongodb::inner::Inner;
-use crate::mongodb::settle::COMPLETION_SLACK;
 
 /// Where a purge resumes: the storage time and the position (the number that orders stored events) of the last event
 /// that it examined. `None` starts from the oldest event.
 pub(crate) type PurgeCursor = Option<(i64, i64)>;
 
-impl Inner {
+/// Keeps a purge from deleting an event too early when the event's completion time is unknown.
+///
+/// Retention counts from an event's last completion. But if a delivery with its own document completes within this time
+/// after its event was stored, the document is deleted, unless the completion history is kept. A purge then cannot know
+/// when the delivery completed. It assumes the latest possible time, and deletes no event before its storage time plus
+/// this slack plus the retention period.
+pub(crate) const COMPLETION_SLACK: Duration = Duration::from_secs(3_600);
+
+impl Retention {
     pub(crate) async fn purge(&self, request: &PurgeRequest) -> Result<Purged> {
         let (purged, cursor) = self
-            .purge_by(&mut self.server.commands("purge"), request)
+            .purge_by(&mut self.db.connections.commands("purge"), request)
             .await?;
         *lock(&self.purge_cursor) = cursor;
         Ok(purged)
@@ -46,7 +54,7 @@ impl Inner {
         request: &PurgeRequest,
     ) -> Result<(Purged, PurgeCursor)> {
         let mut cursor = *lock(&self.purge_cursor);
-        let limit = request.limit.clamp(1, self.options.purge_batch);
+        let limit = request.limit.clamp(1, self.db.options.purge_batch);
         let mut purged = Purged::default();
         if let Some(cutoff) = request.dead_before {
             self.purge_dead(commands, cutoff, limit, &mut purged)
@@ -73,7 +81,8 @@ impl Inner {
     ) -> Result<()> {
         let old = doc! { "$lt": cutoff.as_micros() };
         let query = self
-            .server
+            .db
+            .connections
             .query(doc! { "x": &old, "l": null })
             .top(limit, doc! { "x": 1 });
         let only_ids = query.then(doc! { "$project": { "_id": 1 } });
@@ -103,7 +112,8 @@ impl Inner {
         let old = cutoff.before(COMPLETION_SLACK).as_micros();
         let filter = doc! { "at": { "$gte": at, "$lt": old }, "$nor": [{ "at": at, "n": { "$lte": position } }] };
         let query = self
-            .server
+            .db
+            .connections
             .query(filter)
             .top(limit, doc! { "at": 1, "n": 1 });
         let fields =

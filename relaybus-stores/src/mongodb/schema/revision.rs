@@ -4,25 +4,30 @@
 use mongodb::bson::doc;
 use relaybus::Result;
 
+use super::Schema;
 use crate::mongodb::connection::commands::Query;
 use crate::mongodb::encoding::documents::number_at;
 use crate::mongodb::error::meta_error;
-use crate::mongodb::inner::Inner;
 use crate::revision::{FIRST_RECORDED, MINIMUM_READER, REVISION, SchemaVersion};
 
 const READING: &str = "read the schema revision";
 
-impl Inner {
+impl Schema {
     /// Reads the schema revision of the collections, and fails if this code is too old for it. Collections that release
     /// 0.2.0 created have no revision document, and count as that release's revision.
     pub(crate) async fn schema_marker(&self) -> Result<SchemaVersion> {
-        let query = Query::on(&self.server.meta, doc! { "_id": "schema" });
-        let found = self.server.commands(READING).fetch(vec![query]).await;
-        let found = found.map_err(|error| meta_error(&self.server.meta, error))?;
+        let query = Query::on(self.db.connections.meta(), doc! { "_id": "schema" });
+        let found = self
+            .db
+            .connections
+            .commands(READING)
+            .fetch(vec![query])
+            .await;
+        let found = found.map_err(|error| meta_error(self.db.connections.meta(), error))?;
         let field = |name: &str| number_at(found.first()?, name);
         let version = field("version").unwrap_or(FIRST_RECORDED);
         let marker = SchemaVersion::new(version, field("revision"));
-        let place = format!("the collections beside `{}`", self.server.meta);
+        let place = format!("the collections beside `{}`", self.db.connections.meta());
         marker.require_reader(REVISION, &place)?;
         Ok(marker)
     }
@@ -32,8 +37,8 @@ impl Inner {
     pub(crate) async fn raise_marker(&self) -> Result<()> {
         let raise = doc! { "$max": { "version": MINIMUM_READER, "revision": REVISION } };
         let update = doc! { "q": { "_id": "schema" }, "u": raise, "upsert": true };
-        let command = doc! { "update": &self.server.meta, "updates": [update] };
-        let mut commands = self.server.commands("record the schema revision");
+        let command = doc! { "update": self.db.connections.meta(), "updates": [update] };
+        let mut commands = self.db.connections.commands("record the schema revision");
         commands.write(command).await.map(|_| ())
     }
 }

@@ -14,10 +14,10 @@ use std::time::Duration;
 use mongodb::bson::{Bson, Document, doc};
 use relaybus::{Error, Result};
 
+use super::Schema;
 use crate::background::warn_while_slow;
 use crate::mongodb::connection::server::TIMEOUT;
 use crate::mongodb::error::{NO_COLLECTION, UNAUTHORIZED, code_in, malformed};
-use crate::mongodb::inner::Inner;
 use crate::optional_steps::Goal;
 use crate::revision::REVISION;
 
@@ -29,9 +29,9 @@ const INDEX_BUILD_TIMEOUT: Duration = Duration::from_secs(3_600);
 /// The indexes that startup, publishing and claiming do not need. Without them, purges and admin queries are slower.
 const OPTIONAL: [&str; 6] = ["dead", "age", "dead_order", "failing", "history", "idle"];
 
-impl Inner {
+impl Schema {
     pub(crate) async fn setup(self: &Arc<Self>, goal: Goal) -> Result<()> {
-        self.server.hello().await?;
+        self.db.connections.hello().await?;
         self.check_shard_keys().await?;
         let marker = self.schema_marker().await?;
         for (collection, _) in self.layout() {
@@ -65,10 +65,10 @@ impl Inner {
                 raised => raised?,
             }
         }
-        let inner = Arc::clone(self);
+        let schema = Arc::clone(self);
         let rest = async move {
             for (collection, indexes) in deferred {
-                inner.create_indexes(&collection, indexes).await?;
+                schema.create_indexes(&collection, indexes).await?;
             }
             Ok(())
         };
@@ -89,7 +89,8 @@ impl Inner {
         let create =
             doc! { "createIndexes": collection, "indexes": indexes, "commitQuorum": "majority" };
         let mut commands = self
-            .server
+            .db
+            .connections
             .commands("create the collections")
             .with_timeout(INDEX_BUILD_TIMEOUT);
         let warn = || async {
@@ -105,10 +106,10 @@ impl Inner {
     }
 
     async fn check_collections_without_indexes(&self) -> Result<()> {
-        if self.options.scheduling {
-            self.indexes(&self.server.rate_limits).await?;
+        if self.db.options.scheduling {
+            self.indexes(self.db.connections.rate_limits()).await?;
         }
-        match self.indexes(&self.server.meta).await {
+        match self.indexes(self.db.connections.meta()).await {
             // A user that only publishes needs no more than `find` on it.
             Err(error) if code_in(&error) == Some(UNAUTHORIZED) => Ok(()),
             listed => listed.map(drop),
@@ -128,7 +129,7 @@ impl Inner {
     }
 
     pub(crate) async fn verify(&self) -> Result<()> {
-        self.server.require_supported().await?;
+        self.db.connections.require_supported().await?;
         self.schema_marker().await?;
         self.check_collections_without_indexes().await?;
         for (collection, wanted) in self.layout() {
@@ -139,7 +140,7 @@ impl Inner {
                 Some(index) => format!("lacks its index `{}`", name_of(index)),
                 None => continue,
             };
-            let flag: &str = if collection == self.server.timers {
+            let flag: &str = if collection == self.db.connections.timers() {
                 " --timers"
             } else {
                 ""
@@ -171,9 +172,13 @@ impl Inner {
     }
 
     async fn list_indexes(&self, collection: &str) -> Result<Vec<Bson>> {
-        let list = self.server.command(doc! { "listIndexes": collection });
+        let list = self
+            .db
+            .connections
+            .command(doc! { "listIndexes": collection });
         match self
-            .server
+            .db
+            .connections
             .call("list the indexes", TIMEOUT, list.into_future())
             .await
         {
@@ -202,10 +207,10 @@ impl Inner {
             partial("dead_order", &["h", "n", "e", "x"], &["e", "n"]),
             failing,
         ];
-        if self.options.history {
+        if self.db.options.history {
             outbox.push(partial("history", &["z", "h"], &["z", "h"]));
         }
-        if self.options.scheduling {
+        if self.db.options.scheduling {
             // Only claims from priority and tenant queues should use this index. The server considers a partial index
             // only for queries whose filter implies the index's condition. Every delivery has the field `n`, so
             // requiring `n` excludes no delivery, but it excludes the other claims' queries, which do not filter on
@@ -215,22 +220,28 @@ impl Inner {
         let idle =
             doc! { "name": "idle", "key": { "x": 1 }, "expireAfterSeconds": IDLE_KEY_SECONDS };
         let mut layout = vec![
-            (self.server.outbox.name(), outbox),
-            (&self.server.sessions, vec![unique("own", &["own"])]),
-            (&self.server.keys, vec![idle]),
+            (self.db.connections.outbox().name(), outbox),
             (
-                &self.server.pauses,
+                self.db.connections.sessions(),
+                vec![unique("own", &["own"])],
+            ),
+            (self.db.connections.keys(), vec![idle]),
+            (
+                self.db.connections.pauses(),
                 vec![unique("target", &["h", "tenant", "k"])],
             ),
-            (&self.server.actions, vec![unique("plan", &["plan"])]),
             (
-                &self.server.reports,
+                self.db.connections.actions(),
+                vec![unique("plan", &["plan"])],
+            ),
+            (
+                self.db.connections.reports(),
                 vec![unique("report", &["kind", "at", "name"])],
             ),
         ];
-        if self.options.timers {
+        if self.db.options.timers {
             let due = doc! { "name": "due", "key": { "d": 1, "_id": 1 } };
-            layout.push((&self.server.timers, vec![due]));
+            layout.push((self.db.connections.timers(), vec![due]));
         }
         layout
     }

@@ -18,14 +18,21 @@ use mongodb::bson::{Document, doc};
 use relaybus::__private::Escaped;
 use relaybus::{Error, Result};
 
+use super::Schema;
+use crate::mongodb::connection::PRIMARY;
 use crate::mongodb::connection::server::TIMEOUT;
-use crate::mongodb::inner::Inner;
-use crate::mongodb::options::PRIMARY;
 
-impl Inner {
+impl Schema {
     pub(crate) async fn check_shard_keys(&self) -> Result<()> {
-        let (outbox, keys) = (self.server.outbox.name(), &*self.server.keys);
-        let timers = self.options.timers.then_some(&*self.server.timers);
+        let (outbox, keys) = (
+            self.db.connections.outbox().name(),
+            self.db.connections.keys(),
+        );
+        let timers = self
+            .db
+            .options
+            .timers
+            .then_some(self.db.connections.timers());
         for collection in [outbox, keys].into_iter().chain(timers) {
             let Some(key) = self.shard_key(collection).await else {
                 continue;
@@ -42,15 +49,16 @@ impl Inner {
     /// Reads the collection's shard key from the database `config`. Returns `None` if the collection is not sharded or
     /// the read fails, for example because the user lacks the privilege.
     async fn shard_key(&self, collection: &str) -> Option<Document> {
-        let server = &self.server;
-        if !server.is_sharded() {
+        let connections = &self.db.connections;
+        if !connections.is_sharded() {
             return None;
         }
-        let config = server.db.client().database("config");
+        let config = connections.database().client().database("config");
         let catalog = config.collection::<Document>("collections");
-        let found = catalog.find_one(doc! { "_id": format!("{}.{collection}", server.db.name()) });
+        let found = catalog
+            .find_one(doc! { "_id": format!("{}.{collection}", connections.database().name()) });
         let found = found.selection_criteria(PRIMARY).into_future();
-        match server.call("read a shard key", TIMEOUT, found).await {
+        match connections.call("read a shard key", TIMEOUT, found).await {
             Ok(found) => found?.get_document("key").ok().cloned(),
             Err(error) => {
                 tracing::debug!(error = %Escaped(&error), collection, "could not check the shard key");

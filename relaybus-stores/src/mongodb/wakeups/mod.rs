@@ -46,8 +46,8 @@ use relaybus::__private::Escaped;
 use relaybus::store::{WakeUp, WatchGuard};
 use tokio::sync::{oneshot, watch};
 
-use super::connection::lock;
-use super::connection::server::{Server, TIMEOUT};
+use super::connection::server::TIMEOUT;
+use super::connection::{Connections, lock};
 use super::encoding::documents::BUCKETS;
 use super::error::{DriverError, timed_out};
 use crate::background::{AbortOnDrop, elapsed_since, instant, sleep, spawn, timeout};
@@ -77,7 +77,7 @@ type StreamTask = Mutex<Option<AbortOnDrop>>;
 
 #[derive(Debug, Default)]
 pub(super) struct Wakeups {
-    pub(super) listeners: Listeners,
+    listeners: Listeners,
     /// The task that reads the change stream. It is aborted when the last `WatchGuard` is dropped.
     listener: Mutex<Weak<StreamTask>>,
     /// The buckets that the change stream should leave out.
@@ -88,32 +88,36 @@ pub(super) struct Wakeups {
 }
 
 impl Wakeups {
+    pub(super) fn listeners(&self) -> &Listeners {
+        &self.listeners
+    }
+
     /// Registers `wake` to be called when deliveries become available, and opens the change stream if necessary. If
     /// `server` is `None`, no stream is opened, and only this store's own commits call `wake`.
     pub(super) async fn watch(
         self: &Arc<Self>,
-        server: Option<&Arc<Server>>,
+        connections: Option<&Arc<Connections>>,
         wake: WakeUp,
     ) -> WatchGuard {
         let guard = self.listeners.watchers.add(wake);
-        let Some(server) = server else {
+        let Some(connections) = connections else {
             return guard;
         };
         self.update_filter();
         let (opened, is_open) = oneshot::channel();
-        let listener = self.listener(server, opened);
+        let listener = self.listener(connections, opened);
         timeout(MAX_AWAIT_TIME, is_open).await;
         Box::new((guard, listener))
     }
 
     fn listener(
         self: &Arc<Self>,
-        server: &Arc<Server>,
+        connections: &Arc<Connections>,
         opened: oneshot::Sender<()>,
     ) -> Arc<StreamTask> {
         let mut running = lock(&self.listener);
         running.upgrade().unwrap_or_else(|| {
-            let task = spawn(Arc::clone(self).listen(Arc::clone(server), opened));
+            let task = spawn(Arc::clone(self).listen(Arc::clone(connections), opened));
             let listener = Arc::new(Mutex::new(Some(task)));
             *running = Arc::downgrade(&listener);
             listener
@@ -162,20 +166,21 @@ impl Wakeups {
         }
     }
 
-    async fn listen(self: Arc<Self>, server: Arc<Server>, opened: oneshot::Sender<()>) {
+    async fn listen(self: Arc<Self>, connections: Arc<Connections>, opened: oneshot::Sender<()>) {
         let (mut opened, mut wait, mut was_blocking) = (Some(opened), FIRST_BACKOFF, false);
         loop {
             let began = instant();
             let ended = tokio::select! {
-                ended = self.read_streams(&server, opened.take()) => Some(ended),
-                () = self.detect_pool_exhaustion(&server) => None,
+                ended = self.read_streams(&connections, opened.take()) => Some(ended),
+                () = self.detect_pool_exhaustion(&connections) => None,
             };
             if self.is_listening.swap(false, Ordering::Relaxed)
                 && elapsed_since(began) > MAX_AWAIT_TIME
             {
                 wait = FIRST_BACKOFF;
             }
-            let blocks = ended.is_none() && responds_within(&server, EXHAUSTION_TIMEOUT / 4).await;
+            let blocks =
+                ended.is_none() && responds_within(&connections, EXHAUSTION_TIMEOUT / 4).await;
             // A brief stall looks the same, so only two such streams in a row count.
             if std::mem::replace(&mut was_blocking, blocks) && blocks {
                 tracing::warn!(
@@ -195,21 +200,21 @@ impl Wakeups {
 
     /// Detects an exhausted connection pool: resolves if a test command times out after the stream has opened, and
     /// otherwise never resolves.
-    async fn detect_pool_exhaustion(&self, server: &Server) {
+    async fn detect_pool_exhaustion(&self, connections: &Connections) {
         loop {
             sleep(Duration::from_millis(100)).await;
             if self.is_listening.load(Ordering::Relaxed) {
                 break;
             }
         }
-        if responds_within(server, EXHAUSTION_TIMEOUT).await {
+        if responds_within(connections, EXHAUSTION_TIMEOUT).await {
             std::future::pending::<()>().await;
         }
     }
 
     async fn read_streams(
         &self,
-        server: &Server,
+        connections: &Connections,
         mut opened: Option<oneshot::Sender<()>>,
     ) -> Result<(), DriverError> {
         let (mut filter, mut gains) = (self.ignored.subscribe(), 0);
@@ -219,10 +224,10 @@ impl Wakeups {
                 true => *filter.borrow_and_update(),
                 false => LaneSet::default(),
             };
-            let opening = timeout(TIMEOUT, open(server, ignored, opened.is_none()));
+            let opening = timeout(TIMEOUT, open(connections, ignored, opened.is_none()));
             let stream = opening.await.ok_or_else(timed_out)??;
             self.is_stream_slow
-                .store(server.is_sharded(), Ordering::Relaxed);
+                .store(connections.is_sharded(), Ordering::Relaxed);
             // A change outdates a filtered stream, and the end of the changes an unfiltered one.
             let outdated = async {
                 while timeout(STABLE_AFTER, filter.changed()).await.is_some() != is_filtered {}
@@ -299,10 +304,13 @@ fn targets_of(change: &Document) -> Option<WakeTargets> {
     Some(WakeTargets::one(change.get_str("h").ok()?, bucket))
 }
 
-async fn responds_within(server: &Server, limit: Duration) -> bool {
-    timeout(limit, server.command(doc! { "hello": 1 }).into_future())
-        .await
-        .is_some()
+async fn responds_within(connections: &Connections, limit: Duration) -> bool {
+    timeout(
+        limit,
+        connections.command(doc! { "hello": 1 }).into_future(),
+    )
+    .await
+    .is_some()
 }
 
 /// Returns a dummy document whose insert wakes all workers: their change streams treat it as a delivery without a
@@ -312,7 +320,7 @@ pub(super) fn wake_up_document(id: ObjectId) -> RawDocumentBuf {
 }
 
 async fn open(
-    server: &Server,
+    connections: &Connections,
     ignored: LaneSet,
     reopens: bool,
 ) -> Result<ChangeStream<Document>, DriverError> {
@@ -327,14 +335,15 @@ async fn open(
         "clusterTime": 1, "due": { "$ifNull": ["$fullDocument.u", "$fullDocument.d"] },
         "h": "$fullDocument.h", "l": "$fullDocument.l",
     };
-    let mut stream = server
-        .outbox
+    let mut stream = connections
+        .outbox()
         .watch()
         .pipeline([doc! { "$match": due }, doc! { "$project": fields }])
         .selection_criteria(ReadPreference::Primary.into())
         .read_concern(ReadConcern::majority())
         .max_await_time(MAX_AWAIT_TIME);
-    if reopens && let Some(start) = after_majority(&server.command(doc! { "hello": 1 }).await?) {
+    if reopens && let Some(start) = after_majority(&connections.command(doc! { "hello": 1 }).await?)
+    {
         stream = stream.start_at_operation_time(start);
     }
     Ok(stream.await?.with_type())

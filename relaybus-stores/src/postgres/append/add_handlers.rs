@@ -6,14 +6,14 @@ use std::collections::{HashMap, HashSet};
 use relaybus::store::{AppendOutcome, ERASED_HEADERS, StoredCopy, lane_of};
 use relaybus::{Error, Result, clock::Timestamp};
 
+use super::Publisher;
 use super::rows::Row;
 use crate::postgres::connection::handle::{PgColumn, PgHandle, RunError};
 use crate::postgres::connection::values::{PgValue, Values};
 use crate::postgres::encoding::args::key_hash;
 use crate::postgres::error::STORING;
-use crate::postgres::inner::Inner;
 
-impl Inner {
+impl Publisher {
     /// Handles events that were published again: gives each stored event a delivery for every handler that never had
     /// one, unless its payload is erased. `known` holds the indexes of those events in `rows`.
     ///
@@ -48,7 +48,12 @@ impl Inner {
             PgColumn::Int8,
         ];
         let result = handle
-            .run(&self.sql.lock_known, &values, &columns, &self.link)
+            .run(
+                &self.db.sql.lock_known,
+                &values,
+                &columns,
+                self.db.connections.link(),
+            )
             .await
             .map_err(failed)?;
         let existing = result.rows.into_iter().filter_map(ExistingEvent::read);
@@ -88,10 +93,10 @@ impl Inner {
         let wanted = added.events();
         let added = handle
             .run(
-                &self.sql.add_handlers,
+                &self.db.sql.add_handlers,
                 &added.values(),
                 &[PgColumn::Bytes],
-                &self.link,
+                self.db.connections.link(),
             )
             .await;
         let result = added.map_err(failed)?;

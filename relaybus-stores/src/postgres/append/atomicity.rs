@@ -19,14 +19,14 @@ use relaybus::store::NewEvent;
 use relaybus::{Error, Result};
 use sqlx::Connection;
 
+use super::Publisher;
 use crate::lent::is_store_transaction;
-use crate::postgres::connection::commit::CHECK_MARKER;
 use crate::postgres::connection::handle::{Kind, PgHandle};
 use crate::postgres::connection::pooler::ServerLink;
 use crate::postgres::connection::read_only::is_read_only_error;
-use crate::postgres::connection::transaction::MARK;
 use crate::postgres::error::STORING;
-use crate::postgres::inner::Inner;
+use crate::postgres::transaction::MARK;
+use crate::postgres::transaction::commit::CHECK_MARKER;
 use crate::rejections::without_transaction;
 
 /// Checks that a transaction is open: `SAVEPOINT` fails outside one.
@@ -46,7 +46,7 @@ pub(crate) enum Required {
     Mark = 2,
 }
 
-impl Inner {
+impl Publisher {
     /// Makes sure that a publish cannot commit outside the caller's transaction. Returns the check that the inserting
     /// statement must make for that. If the client does not know of an open transaction, or a connection pooler may be
     /// in use, this first sends a probe statement that fails if no transaction is open.
@@ -58,7 +58,8 @@ impl Inner {
         // Whether a connection pooler in transaction mode can be ruled out. `keeps_sessions` shows that the store's own
         // connections use no such pooler. The application's connections might still use one, and the store takes
         // disabled prepared statements as a sign that they do.
-        let is_direct = self.link.features().keeps_sessions && self.prepared();
+        let is_direct =
+            self.db.connections.link().features().keeps_sessions && self.db.connections.prepared();
         let (required, probe): (Required, &str) = match &mut handle.0 {
             Kind::Detached(_) => return Ok(Required::Nothing),
             Kind::AppSqlx(connection) if !is_store_transaction(&**connection) => {
@@ -68,13 +69,16 @@ impl Inner {
                 (Required::Transaction, PROBE)
             }
             Kind::AppClient(client) if !is_store_transaction(&**client) => {
-                if client.send_ahead(MARK, self.prepared()) {
+                if client.send_ahead(MARK, self.db.connections.prepared()) {
                     return Ok(Required::Mark);
                 }
                 if is_direct && client.knows_transaction_is_open() {
                     return Ok(Required::Transaction);
                 }
-                (Required::Transaction, self.sql.require_transaction.text())
+                (
+                    Required::Transaction,
+                    self.db.sql.require_transaction.text(),
+                )
             }
             Kind::StoreSqlx(connection, _) | Kind::AppSqlx(connection)
                 if !connection.is_in_transaction() =>
@@ -84,7 +88,10 @@ impl Inner {
             _ if is_direct => return Ok(Required::Mark),
             _ => (Required::Mark, CHECK_MARKER),
         };
-        match handle.run_in_one_exchange(probe, &self.link).await {
+        match handle
+            .run_in_one_exchange(probe, self.db.connections.link())
+            .await
+        {
             Ok(()) => Ok(required),
             Err(error) if error.code().as_deref() == Some("25P01") => {
                 Err(first.map_or_else(cancel_without_transaction, without_transaction))
@@ -103,7 +110,7 @@ fn cancel_without_transaction() -> Error {
 /// Replaces a misleading "read-only" error with `TransactionEnded`, if that is the real cause.
 ///
 /// The store makes the connections of its own pool read-only outside its transactions (see
-/// `connection/pooled_transaction`). If the application has ended such a transaction, the server rejects a publish as
+/// `transaction/pooled_transaction`). If the application has ended such a transaction, the server rejects a publish as
 /// read-only before the statement can check for an open transaction. This function makes that check separately.
 pub(crate) async fn explain_rejection(
     handle: &mut PgHandle<'_>,

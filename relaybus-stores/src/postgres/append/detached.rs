@@ -20,7 +20,7 @@ use relaybus::store::{
 };
 use relaybus::{Error, Result};
 
-use super::limits::check;
+use super::Publisher;
 use super::rows::{Row, all_stored, targets_of};
 use super::shared_connections::{
     BatchedPublish, ConnectionPermit, MAX_BYTES, MAX_EVENTS, QueuedBatch, SendOutcome, bytes_of,
@@ -29,8 +29,8 @@ use crate::postgres::background::sleep;
 use crate::postgres::connection::handle::{Kind, PgHandle, RunError};
 use crate::postgres::connection::pooled::Pooled;
 use crate::postgres::connection::silence::upload_time;
+use crate::postgres::encoding::limits::check;
 use crate::postgres::error::{STORING, is_conflict, store_error};
-use crate::postgres::inner::Inner;
 use crate::waking::WakeTargets;
 
 /// The maximum number of tries for a publish whose transaction deadlocks with application transactions.
@@ -57,20 +57,22 @@ enum Sent {
     InDoubt,
 }
 
-impl Inner {
+impl Publisher {
     pub(crate) async fn append_alone(self: &Arc<Self>, batch: &AppendBatch) -> Result<Appended> {
         check(batch)?;
         if batch.events.is_empty() {
             return Ok(Appended::default());
         }
-        self.own_locks.reject_self_deadlock(None, batch)?;
+        self.transactions
+            .own_locks()
+            .reject_self_deadlock(None, batch)?;
         // Behind a connection pooler the events need an explicit transaction instead of one autocommit statement, so
         // find out first whether there is a pooler.
-        self.detect_pooler().await?;
+        self.db.connections.detect_pooler().await?;
         let mut sent = self.append_by_shared(batch).await?;
         let mut share = None;
         if !matches!(sent, Sent::Stored) && may_wait(batch) {
-            share = Some(self.pool_quotas.publish().await?);
+            share = Some(self.transactions.pool_quotas().publish().await?);
             if matches!(sent, Sent::Unsent) {
                 // Waiting for the permit to use a pool connection may have taken a while. Whatever kept the batch off
                 // the shared connections, such as a contended ordering key, may have ended since, so try them again.
@@ -113,7 +115,7 @@ impl Inner {
         // The timeout releases the keys' locks if this process vanishes. It also runs while the server receives the events.
         let idle = (MAX_IDLE + upload_time(bytes_of(batch))).as_millis();
         let settings = format!("; SET LOCAL idle_in_transaction_session_timeout = {idle}");
-        let mut tx = self.begin_with(&options, &settings).await?;
+        let mut tx = self.transactions.begin_with(&options, &settings).await?;
         let mut handle = PgHandle(Kind::Detached(&mut tx));
         let names = self.stored_ids_of(&events, Some(&mut handle)).await?;
         let stored = self
@@ -124,7 +126,7 @@ impl Inner {
         // any dispatcher. `stored.outcomes` then lists the events as duplicates, which would cause no wake-up either.
         // So pass no outcomes, which wakes the dispatchers for every due event of the batch.
         let outcomes = if new { &stored.outcomes[..] } else { &[] };
-        self.wakeups.committed(&WakeTargets::of(batch, outcomes));
+        self.db.wakeups.committed(&WakeTargets::of(batch, outcomes));
         Ok(stored)
     }
 
@@ -137,7 +139,7 @@ impl Inner {
         let is_small = batch.events.len() <= MAX_EVENTS && bytes_of(batch) <= MAX_BYTES;
         // `features().settings` is `false` behind a connection pooler, where a statement needs an explicit transaction.
         // `Unsent` makes the caller try its other paths: the pool for a large batch, and finally a transaction.
-        if !is_small || !self.link.features().settings {
+        if !is_small || !self.db.connections.link().features().settings {
             return Ok(Sent::Unsent);
         }
         let mut sent = Sent::Unsent;
@@ -218,7 +220,7 @@ impl Inner {
         drop(permit);
         match result {
             Ok(stored) if stored.len() == rows.len() => {
-                self.wakeups.committed(&targets_of(&rows));
+                self.db.wakeups.committed(&targets_of(&rows));
                 others.into_iter().for_each(BatchedPublish::stored);
                 Ok(Sent::Stored)
             }
@@ -240,12 +242,16 @@ impl Inner {
         // - The batch has several events that may already exist. Adding their missing deliveries takes further
         //   statements, which must commit together with the insert.
         // - The connections go through a pooler, which `features().settings == false` indicates.
-        if (batch.events.len() > 1 && !fresh) || !self.link.features().settings {
+        if (batch.events.len() > 1 && !fresh) || !self.db.connections.link().features().settings {
             return Ok(Sent::Unsent);
         }
         let events: Vec<&NewEvent> = batch.events.iter().collect();
         for again in [false, true] {
-            let acquired = Pooled::acquire(&self.pool, &self.link.watchdog).await;
+            let acquired = Pooled::acquire(
+                self.db.connections.pool(),
+                &self.db.connections.link().watchdog,
+            )
+            .await;
             let mut connection = acquired.map_err(|error| store_error(STORING, error))?;
             let names = self.stored_ids_of(&events, None).await?;
             let rows = Row::all(batch, &names);
@@ -254,7 +260,7 @@ impl Inner {
                 .await
             {
                 Ok(stored) if stored.len() == rows.len() => {
-                    self.wakeups.committed(&targets_of(&rows));
+                    self.db.wakeups.committed(&targets_of(&rows));
                     return Ok(Sent::Stored);
                 }
                 Ok(_) => return Ok(Sent::InDoubt),
@@ -280,7 +286,7 @@ impl Inner {
     }
 
     fn lost_statements(&self, error: &RunError) -> bool {
-        matches!(error, RunError::Sqlx(error) if self.link.inspect_error(error))
+        matches!(error, RunError::Sqlx(error) if self.db.connections.link().inspect_error(error))
     }
 
     /// Whether the error leaves the connection unusable: it is broken or read-only, or its prepared statements are

@@ -7,14 +7,14 @@
 
 use std::collections::HashSet;
 
+use super::Publisher;
 use super::key_locks::KeyLocks;
 use super::rows::{Row, key_lock_ids, values_of};
 use crate::postgres::connection::handle::{PgAnswer, PgColumn, PgHandle, RunError, number};
 use crate::postgres::connection::values::Values;
-use crate::postgres::inner::Inner;
 use crate::statements::Statement;
 
-impl Inner {
+impl Publisher {
     /// Inserts events with their deliveries, and returns which of them were inserted. `fresh` means that all ids are
     /// newly generated, so that none can exist yet.
     pub(crate) async fn insert_rows(
@@ -45,12 +45,12 @@ impl Inner {
         }
         let values = values_of(rows, Some((slots, locks)), fresh);
         if fresh {
-            let text = &self.sql.append_batch_fresh_of_many_keys;
+            let text = &self.db.sql.append_batch_fresh_of_many_keys;
             return self
                 .insert_all_or_none(handle, text, &values, rows.len())
                 .await;
         }
-        let text = &self.sql.append_batch_of_many_keys;
+        let text = &self.db.sql.append_batch_of_many_keys;
         self.insert_some(handle, text, &values).await
     }
 
@@ -66,30 +66,30 @@ impl Inner {
         {
             let is_usual: bool = fresh && row.is_usual(locks);
             let text = match (row.order_key(), fresh) {
-                _ if is_usual => &self.sql.append_usual,
-                (None, true) => &self.sql.append_one_fresh,
-                (None, false) => &self.sql.append_one,
-                (Some(_), true) => &self.sql.append_one_keyed_fresh,
-                (Some(_), false) => &self.sql.append_one_keyed,
+                _ if is_usual => &self.db.sql.append_usual,
+                (None, true) => &self.db.sql.append_one_fresh,
+                (None, false) => &self.db.sql.append_one,
+                (Some(_), true) => &self.db.sql.append_one_keyed_fresh,
+                (Some(_), false) => &self.db.sql.append_one_keyed,
             };
             let values = row.values(locks, fresh, is_usual);
             return self.insert_all_or_none(handle, text, &values, 1).await;
         }
         if fresh && rows.iter().all(|row| row.envelope_key().is_none()) {
             let values = values_of(rows, None, true);
-            let text = &self.sql.append_batch_fresh;
+            let text = &self.db.sql.append_batch_fresh;
             return self
                 .insert_all_or_none(handle, text, &values, rows.len())
                 .await;
         }
         let values = values_of(rows, Some((slots.to_vec(), locks)), fresh);
         if fresh {
-            let text = &self.sql.append_batch_fresh_keyed;
+            let text = &self.db.sql.append_batch_fresh_keyed;
             return self
                 .insert_all_or_none(handle, text, &values, rows.len())
                 .await;
         }
-        self.insert_some(handle, &self.sql.append_batch, &values)
+        self.insert_some(handle, &self.db.sql.append_batch, &values)
             .await
     }
 
@@ -102,7 +102,9 @@ impl Inner {
         values: &Values<'_>,
         events: usize,
     ) -> std::result::Result<Stored, RunError> {
-        let result = handle.run(text, values, &[], &self.link).await?;
+        let result = handle
+            .run(text, values, &[], self.db.connections.link())
+            .await?;
         Ok(Stored::All(if result.affected > 0 { events } else { 0 }))
     }
 
@@ -113,7 +115,7 @@ impl Inner {
         text: &Statement,
         values: &Values<'_>,
     ) -> std::result::Result<Stored, RunError> {
-        let result = handle.run(text, values, &[PgColumn::Int8], &self.link);
+        let result = handle.run(text, values, &[PgColumn::Int8], self.db.connections.link());
         Ok(Stored::indexes(result.await?))
     }
 }

@@ -26,27 +26,30 @@ pub(super) mod contended_keys;
 mod detached;
 mod insert;
 mod key_locks;
-pub(super) mod limits;
-pub(super) mod own_locks;
+pub(super) mod read_subscriptions;
 pub(super) mod rows;
 pub(super) mod shared_connections;
 mod subscriptions;
+pub(super) mod timers;
 
 use std::collections::HashSet;
 use std::sync::Arc;
 
+use relaybus::store::subscriptions::Versioned;
 use relaybus::store::{AppendBatch, AppendOutcome, Appended, NewEvent};
 use relaybus::{Error, Result};
 
 use self::atomicity::{Required, explain_rejection};
-use self::limits::check;
+use self::contended_keys::ContendedKeys;
 use self::rows::{Numbers, Row, StoredIds};
+use self::shared_connections::SharedConnections;
+use super::db::Db;
+use super::encoding::limits::check;
+use super::transaction::{Transactions, unusable};
 use crate::postgres::connection::handle::{PgColumn, PgHandle, RunError, number};
-use crate::postgres::connection::transaction::unusable;
 use crate::postgres::connection::values::{PgValue, Values};
 use crate::postgres::encoding::args::encode_id;
 use crate::postgres::error::STORING;
-use crate::postgres::inner::Inner;
 use crate::rejections::is_rejected_append;
 use crate::waking::WakeTargets;
 
@@ -54,7 +57,34 @@ use crate::waking::WakeTargets;
 /// other transactions.
 const ATTEMPTS: usize = 16;
 
-impl Inner {
+/// Writes events and timers.
+#[derive(Debug)]
+pub(crate) struct Publisher {
+    db: Arc<Db>,
+    transactions: Arc<Transactions>,
+    shared_connections: Arc<SharedConnections>,
+    contended_keys: ContendedKeys,
+    /// A cache of the durable subscriptions with their version. It serves publishers that cannot read them in their own
+    /// transaction, because their role lacks access or their snapshot is outdated.
+    subscriptions: tokio::sync::Mutex<Option<Versioned>>,
+}
+
+impl Publisher {
+    pub(crate) fn new(db: Arc<Db>, transactions: Arc<Transactions>) -> Self {
+        let (login, link) = (db.connections.login(), db.connections.link());
+        Self {
+            shared_connections: SharedConnections::new(login.clone(), Arc::clone(link)),
+            contended_keys: ContendedKeys::default(),
+            subscriptions: tokio::sync::Mutex::default(),
+            db,
+            transactions,
+        }
+    }
+
+    pub(crate) fn shared_connections(&self) -> &Arc<SharedConnections> {
+        &self.shared_connections
+    }
+
     pub(crate) async fn append(
         self: &Arc<Self>,
         mut handle: PgHandle<'_>,
@@ -88,7 +118,8 @@ impl Inner {
         // the handle has the store's transaction state. A plain connection could be the enclosing transaction's own
         // connection, which already holds the locks and would not wait.
         if let Some(state) = handle.state() {
-            self.own_locks
+            self.transactions
+                .own_locks()
                 .reject_self_deadlock(Some(&state.holder.transaction), batch)?;
         }
         let names = self
@@ -99,7 +130,7 @@ impl Inner {
         }
         let wake = match handle.state() {
             Some(_) => None,
-            None => self.wakeups.payload(&WakeTargets::of(batch, &[])),
+            None => self.db.wakeups.payload(&WakeTargets::of(batch, &[])),
         };
         let mut rows: Vec<Row<'_>> = Row::all(batch, &names);
         for row in &mut rows {
@@ -107,7 +138,7 @@ impl Inner {
         }
         let stored = match self.append_atomically(handle, &rows).await {
             Err(error) if required == Required::Mark => {
-                Err(explain_rejection(handle, &self.link, error).await)
+                Err(explain_rejection(handle, self.db.connections.link(), error).await)
             }
             stored => stored,
         };
@@ -121,10 +152,10 @@ impl Inner {
             state.is_verified = stored
                 .as_ref()
                 .is_ok_and(|all| all.outcomes.iter().any(is_new));
-        } else if let Some(payload) = self.wakeups.payload(&due)
-            && !(self.wakeups.take_notify_permit() && self.notify(handle, &payload).await?)
+        } else if let Some(payload) = self.db.wakeups.payload(&due)
+            && !(self.db.wakeups.take_notify_permit() && self.notify(handle, &payload).await?)
         {
-            self.wakeups.repeat(&due);
+            self.db.wakeups.repeat(&due);
         }
         stored
     }
@@ -135,7 +166,12 @@ impl Inner {
     async fn notify(&self, handle: &mut PgHandle<'_>, payload: &str) -> Result<bool> {
         let values = Values::one("wake", PgValue::text(payload));
         let result = handle
-            .run(&self.sql.notify, &values, &[PgColumn::Int8], &self.link)
+            .run(
+                &self.db.sql.notify,
+                &values,
+                &[PgColumn::Int8],
+                self.db.connections.link(),
+            )
             .await
             .map_err(|error| error.into_error(STORING))?;
         let count = result.rows.first().and_then(|row| row.first());
@@ -164,8 +200,8 @@ impl Inner {
             .filter(|(index, _)| !shares(*index));
         let handlers = lists.flat_map(|(_, event)| event.handlers.iter());
         let known = match transaction {
-            Some(handle) => self.handler_numbers_in(handle, handlers).await?,
-            None => self.handler_numbers(handlers).await?,
+            Some(handle) => self.db.schema.handler_numbers_in(handle, handlers).await?,
+            None => self.db.schema.handler_numbers(handlers).await?,
         };
         let mut all: Vec<StoredIds> = Vec::with_capacity(events.len());
         for (index, event) in events.iter().enumerate() {
@@ -205,7 +241,12 @@ impl Inner {
         }
         let failed = |error: RunError| error.into_error(STORING);
         handle
-            .run(&self.sql.begin_batch, &Values::default(), &[], &self.link)
+            .run(
+                &self.db.sql.begin_batch,
+                &Values::default(),
+                &[],
+                self.db.connections.link(),
+            )
             .await
             .map_err(failed)?;
         let stored = self.insert_or_extend(handle, rows, true).await;
@@ -213,7 +254,12 @@ impl Inner {
             Ok(_) => {}
             Err(error) if is_rejected_append(error) => {
                 handle
-                    .run(&self.sql.undo_batch, &Values::default(), &[], &self.link)
+                    .run(
+                        &self.db.sql.undo_batch,
+                        &Values::default(),
+                        &[],
+                        self.db.connections.link(),
+                    )
                     .await
                     .map_err(failed)?;
             }
@@ -221,7 +267,12 @@ impl Inner {
             Err(_) => return stored,
         }
         handle
-            .run(&self.sql.end_batch, &Values::default(), &[], &self.link)
+            .run(
+                &self.db.sql.end_batch,
+                &Values::default(),
+                &[],
+                self.db.connections.link(),
+            )
             .await
             .map_err(failed)?;
         stored

@@ -11,22 +11,22 @@ use std::sync::Arc;
 
 use relaybus::event::EventType;
 use relaybus::store::AppendBatch;
-use relaybus::store::subscriptions::{Subscription, SubscriptionStore, Versioned};
+use relaybus::store::subscriptions::{Subscription, Versioned};
 use relaybus::{Error, Result, clock::Timestamp, registry::HandlerId};
 
+use super::Publisher;
 use crate::postgres::background::detach;
 use crate::postgres::connection::handle::{PgColumn, PgHandle, number};
 use crate::postgres::connection::second_connection::unavailable;
 use crate::postgres::connection::values::{PgValue, Values};
 use crate::postgres::error::STORING;
-use crate::postgres::inner::Inner;
 use crate::statements::Statement;
 
 type Rows = Vec<Vec<PgValue<'static>>>;
 
-impl Inner {
+impl Publisher {
     pub(crate) async fn server_time_in(&self, mut handle: PgHandle<'_>) -> Result<Timestamp> {
-        let clock = &self.sql.clock_for_client;
+        let clock = &self.db.sql.clock_for_client;
         let rows = self.rows_in(&mut handle, clock, &[PgColumn::Int8]).await?;
         number(rows.first().and_then(|row| row.first())).map(Timestamp::from_micros)
     }
@@ -43,7 +43,7 @@ impl Inner {
         let access: Rows = self
             .rows_in(
                 &mut handle,
-                &self.sql.subscriptions_access,
+                &self.db.sql.subscriptions_access,
                 &[PgColumn::Int8; 5],
             )
             .await?;
@@ -56,7 +56,7 @@ impl Inner {
             && sees_all
             && (sees_meta || !has_one_snapshot)
         {
-            let check: &Statement = &self.sql.snapshot_has_subscriptions;
+            let check: &Statement = &self.db.sql.snapshot_has_subscriptions;
             is_outdated = has_one_snapshot
                 && self
                     .rows_in(&mut handle, check, &[PgColumn::Int8])
@@ -84,11 +84,11 @@ impl Inner {
     /// see those handlers.
     async fn list_in(&self, handle: &mut PgHandle<'_>) -> Result<Vec<Subscription>> {
         use PgColumn::{Int8, Text};
-        let opened: u64 = self.link.connection_epoch();
+        let opened: u64 = self.db.connections.link().connection_epoch();
         let rows: Rows = self
             .rows_in(
                 handle,
-                &self.sql.subscriptions_for_client,
+                &self.db.sql.subscriptions_for_client,
                 &[Int8, Text, Text, Int8, Int8],
             )
             .await?;
@@ -115,7 +115,7 @@ impl Inner {
             subscription.is_ready = number(Some(ready))? == 1;
             subscriptions.push(subscription);
         }
-        self.cache_numbers(&numbers, opened);
+        self.db.schema.cache_numbers(&numbers, opened);
         Ok(subscriptions)
     }
 
@@ -125,15 +125,17 @@ impl Inner {
     /// Also starts the full schema detection, which finds out whether the store can use its SQL functions and prepared
     /// statements. The detection needs another connection, so it runs in the background.
     fn note_queues(self: &Arc<Self>, has_queues: bool) {
-        if self.sql.has_detected() {
+        if self.db.sql.has_detected() {
             return;
         }
         if has_queues {
-            self.sql.use_queues(&self.names, self.builder.history);
+            self.db
+                .sql
+                .use_queues(&self.db.names, self.db.options.history);
         }
-        let inner: Arc<Self> = Arc::clone(self);
+        let publisher: Arc<Self> = Arc::clone(self);
         // An error is ignored, because until the detection succeeds the store merely uses slower statements.
-        detach(async move { drop(inner.detect_once().await) });
+        detach(async move { drop(publisher.db.schema.detect_once().await) });
     }
 
     /// Gets the subscriptions for a publisher that cannot read them in its own transaction: from the store's cache if
@@ -153,18 +155,21 @@ impl Inner {
         {
             return Some(Ok(kept));
         }
-        let inner: Arc<Self> = Arc::clone(self);
+        let publisher: Arc<Self> = Arc::clone(self);
         let reload = async move {
             // Concurrent publishers share one reload.
-            let mut kept = inner.subscriptions.lock().await;
+            let mut kept = publisher.subscriptions.lock().await;
             if let Some(kept) = current(&kept) {
                 return Ok(kept);
             }
-            let read: Versioned = (inner.version().await?, inner.subscriptions().await?);
-            inner.read_handlers().await?;
+            let read: Versioned = (
+                publisher.read_version().await?,
+                publisher.read_subscriptions().await?,
+            );
+            publisher.db.schema.read_handlers().await?;
             Ok(kept.insert(read).clone())
         };
-        self.on_second_connection(reload).await
+        self.db.connections.on_second_connection(reload).await
     }
 
     async fn rows_in(
@@ -174,7 +179,12 @@ impl Inner {
         columns: &[PgColumn],
     ) -> Result<Rows> {
         let result = handle
-            .run(statement, &Values::default(), columns, &self.link)
+            .run(
+                statement,
+                &Values::default(),
+                columns,
+                self.db.connections.link(),
+            )
             .await;
         Ok(result.map_err(|error| error.into_error(STORING))?.rows)
     }

@@ -14,13 +14,13 @@ use sqlx::Row;
 
 use super::pool::{PgClientPool, unanswered};
 use super::transaction::ClientTransaction;
-use crate::postgres::connection::commit::{Commits, may_complete};
 use crate::postgres::connection::handle::RunError;
-use crate::postgres::connection::shares::PoolQuotas;
+use crate::postgres::dispatch::settle::complete::complete_and_commit;
 use crate::postgres::encoding::decode::each_row;
 use crate::postgres::error::sqlstate_of_cause;
 use crate::postgres::schema::search_path::CURRENT_SCHEMA;
-use crate::postgres::settle::complete::complete_and_commit;
+use crate::postgres::transaction::commit::{Commits, may_complete};
+use crate::postgres::transaction::shares::PoolQuotas;
 use crate::postgres::{PgClient, PgColumn, PgValue, PostgreSql, PostgresSession, PostgresStore};
 use crate::precompile::outlined;
 
@@ -70,10 +70,11 @@ impl<P: PgClientPool> ClientStore<P> {
     /// other, because a pooler may have only one server connection for both.
     async fn require_same_database(&self) -> Result<()> {
         const CHECKING: &str = "check the pool that was passed to `transactions_on`";
-        let identity = &self.store.inner.sql.database_identity;
+        let identity = &self.store.db.sql.database_identity;
         let rows = self
             .store
-            .inner
+            .db
+            .connections
             .fetch_with_retry(CHECKING, identity)
             .await?;
         let ours: Vec<_> = each_row(CHECKING, &rows, |row| {
@@ -106,12 +107,16 @@ impl<P: PgClientPool> ClientStore<P> {
                 Some([PgValue::Text(current)]) => current.as_deref(),
                 _ => None,
             };
-            let inner = &self.store.inner;
-            return inner.compare_schema("client_search_path", current).await;
+            return self
+                .store
+                .db
+                .schema
+                .compare_schema("client_search_path", current)
+                .await;
         }
         Err(relaybus::Error::configuration(format!(
             "the pool that was passed to `transactions_on` does not lead to the store's {}: connect both to the same database",
-            self.store.inner.address
+            self.store.db.connections.address()
         )))
     }
 }
@@ -153,7 +158,10 @@ impl<P: PgClientPool> EventStore for ClientStore<P> {
     }
 
     fn fault_in(&self, error: &(dyn Error + 'static)) -> Option<StoreFault> {
-        let (link, login) = (&self.store.inner.link, &self.store.inner.login);
+        let (link, login) = (
+            self.store.db.connections.link(),
+            self.store.db.connections.login(),
+        );
         let code: Option<String> = P::sqlstate(error).or_else(|| sqlstate_of_cause(error));
         let stale = link
             .stale
@@ -172,12 +180,11 @@ impl<P: PgClientPool> EventStore for ClientStore<P> {
     }
 
     async fn begin(&self, options: &TransactionOptions) -> Result<ClientTransaction<P>> {
-        let inner = &self.store.inner;
         self.store
-            .with_address(outlined!(inner.detect_pooler()).await)?;
+            .with_address(outlined!(self.store.db.connections.detect_pooler()).await)?;
         let share = outlined!(self.shares.transaction(options)).await?;
         outlined!(ClientTransaction::begin(
-            inner,
+            &self.store.transactions,
             self.pool.clone(),
             options,
             share
@@ -196,8 +203,8 @@ impl<P: PgClientPool> EventStore for ClientStore<P> {
         if !may_complete(transaction, &completed.lease).await? {
             return Ok(Settled::Lost);
         }
-        let inner = &self.store.inner;
-        inner
+        self.store
+            .sessions
             .complete_in(transaction.handle(), completed, now)
             .await
     }
@@ -207,7 +214,7 @@ impl<P: PgClientPool> EventStore for ClientStore<P> {
         transaction: ClientTransaction<P>,
         request: &CommitRequest<'_>,
     ) -> Result<Option<ClientTransaction<P>>, CompletionError> {
-        complete_and_commit(self, &self.store.inner, transaction, request).await
+        complete_and_commit(self, &self.store.sessions, transaction, request).await
     }
 
     forward_store!(store, except capabilities, handles, is_serialization_failure, fault_in, setup, verify, begin, complete_in);

@@ -1,7 +1,7 @@
 //! Transactions that the store opens with another client.
 //!
-//! They follow the rules of `connection/transaction`, including the setting that marks a transaction as the store's
-//! own, and commit through `connection/commit`.
+//! They follow the rules of `transaction`, including the setting that marks a transaction as the store's
+//! own, and commit through `transaction/commit`.
 //!
 //! Unlike sqlx 0.9, these clients do not report which statement of a message failed. An error that could have come
 //! after the `COMMIT` therefore leaves the outcome in doubt, and the bus finds it out by querying whether the
@@ -23,15 +23,14 @@ use relaybus::{Error, Result};
 use super::pool::{BEGIN_TIMEOUT, PgClientPool, unanswered};
 use crate::lent::Registered;
 use crate::postgres::background::{run_to_completion, timeout};
-use crate::postgres::connection::commit::{
+use crate::postgres::connection::handle::{Kind, PgClient, PgHandle, PostgreSql, RunError};
+use crate::postgres::connection::silence::Origin;
+use crate::postgres::error::ends_connection;
+use crate::postgres::transaction::commit::{
     CHECK_MARKER, Chain, CommitOutcome, CommitState, Commits, check, commit_after, protect_writes,
 };
-use crate::postgres::connection::handle::{Kind, PgClient, PgHandle, PostgreSql, RunError};
-use crate::postgres::connection::shares::PoolPermit;
-use crate::postgres::connection::silence::Origin;
-use crate::postgres::connection::transaction::{isolation_text, runtime_ended, settings_text};
-use crate::postgres::error::ends_connection;
-use crate::postgres::inner::Inner;
+use crate::postgres::transaction::shares::PoolPermit;
+use crate::postgres::transaction::{Transactions, isolation_text, runtime_ended, settings_text};
 use crate::precompile::outlined;
 
 /// A transaction of a [`ClientStore`](super::ClientStore). It dereferences to the client's own type, so you can run
@@ -46,15 +45,17 @@ pub struct ClientTransaction<P: PgClientPool> {
 
 impl<P: PgClientPool> ClientTransaction<P> {
     pub(super) async fn begin(
-        inner: &Inner,
+        transactions: &Transactions,
         pool: P,
         options: &TransactionOptions,
         share: Option<PoolPermit>,
     ) -> Result<Self> {
-        let settings =
-            settings_text(options, inner.link.server().version) + &inner.liveness_settings("LOCAL");
+        let settings = settings_text(
+            options,
+            transactions.db().connections.link().server().version,
+        ) + &transactions.db().connections.liveness_settings("LOCAL");
         let modes = isolation_text(options).trim();
-        let chain = (inner.builder.chains == Some(true))
+        let chain = (transactions.db().options.chains == Some(true))
             .then(|| Chain::new(format!("BEGIN {modes}; {settings}"), None));
         let origin = Origin::now();
         let limit = pool.__acquire_timeout().unwrap_or(Duration::MAX);
@@ -70,7 +71,7 @@ impl<P: PgClientPool> ClientTransaction<P> {
         Ok(Self {
             is_tracked: BorrowMut::<P::Handle>::borrow_mut(&mut open).knows_transaction_is_open(),
             open: Registered::new(open, Borrow::<P::Handle>::borrow),
-            state: CommitState::new(inner, options, chain, false, share, origin),
+            state: CommitState::new(transactions, options, chain, false, share, origin),
         })
     }
 

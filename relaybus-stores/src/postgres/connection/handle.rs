@@ -13,9 +13,9 @@ use sqlx::Postgres;
 use sqlx::pool::PoolConnection;
 use sqlx::postgres::PgConnection;
 
+use super::own_locks::{OwnLocks, TransactionLocks};
 use super::silence::Origin;
 use super::values::PgValue;
-use crate::postgres::append::own_locks::{OwnLocks, TransactionLocks};
 use crate::postgres::background::{instant, timed_out};
 use crate::postgres::error::{self, coded_error, store_error};
 use crate::waking::WakeTargets;

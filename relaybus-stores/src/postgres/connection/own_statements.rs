@@ -9,18 +9,19 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use relaybus::{Error, Result, clock::Timestamp};
+use futures_util::TryFutureExt;
+use relaybus::store::operate::Answer;
+use relaybus::{Error, Result};
 use sqlx::postgres::{PgArguments, PgConnection, PgRow};
-use sqlx::{AssertSqlSafe, Connection, PgPool, Row};
+use sqlx::{AssertSqlSafe, Connection, PgPool};
 
 use super::activity::Route;
 use super::pooled::Pooled;
 use super::pooler::{SessionFeatures, adapt_options};
+use super::{CHECK_CLIENT, Connections, INTERNAL_CONNECTIONS};
 use crate::postgres::background::{SERVER_TIMEOUT, run_to_completion, sleep, timeout};
-use crate::postgres::encoding::args::{Binds, Time, query};
-use crate::postgres::error::{is_connection_lost, is_stale_plan, store_error};
-use crate::postgres::inner::Inner;
-use crate::postgres::options::INTERNAL_CONNECTIONS;
+use crate::postgres::encoding::args::{Binds, query};
+use crate::postgres::error::{is_connection_lost, is_stale_plan, store_error, with_address};
 use crate::statements::Statement;
 
 const SETTINGS: [(&str, &str); 2] = [
@@ -33,16 +34,24 @@ const RETURN_CHECKS: usize = 25;
 const RETURN_CHECK_INTERVAL: Duration = Duration::from_millis(1);
 const TRIM_INTERVAL: Duration = Duration::from_secs(3);
 
-impl Inner {
+/// With these TCP keepalives, the server detects a lost client after 19 seconds, before that worker's lease has
+/// expired.
+const KEEPALIVES: [&str; 3] = [
+    "tcp_keepalives_idle = 10",
+    "tcp_keepalives_interval = 3",
+    "tcp_keepalives_count = 3",
+];
+
+impl Connections {
     pub(crate) fn start_watchdog(self: &Arc<Self>) {
-        let store = Arc::downgrade(self);
+        let connections = Arc::downgrade(self);
         let router = move || {
-            let store = store.upgrade()?;
-            let features = store.link.features();
+            let connections = connections.upgrade()?;
+            let features = connections.link.features();
             // A pooler in session mode queues only new connections, and the question must wait in that queue too.
             Some(Route {
-                pool: (!features.pools_sessions()).then(|| store.internal_pool.clone()),
-                options: adapt_options(store.login.options(), features, &[]),
+                pool: (!features.pools_sessions()).then(|| connections.internal_pool.clone()),
+                options: adapt_options(connections.login.options(), features, &[]),
             })
         };
         self.link.watchdog.start(Box::new(router));
@@ -50,7 +59,7 @@ impl Inner {
 
     /// Returns a connection for internal statements. `what` names the operation in error messages.
     pub(crate) async fn internal(&self, what: &str) -> Result<Pooled> {
-        self.internal_pool().await?;
+        self.ready_internal_pool().await?;
         let acquired = self.acquire_internal().await;
         acquired.map_err(|error| self.failed(what, error))
     }
@@ -65,7 +74,7 @@ impl Inner {
 
     /// Returns the pool for internal statements, after giving it the transaction pool's current connect options. It
     /// waits briefly for an idle connection, so that the pool does not grow needlessly.
-    async fn internal_pool(&self) -> Result<&PgPool> {
+    async fn ready_internal_pool(&self) -> Result<&PgPool> {
         self.detect_pooler().await?;
         self.login.if_changed(|options| {
             self.internal_pool.set_connect_options(adapt_options(
@@ -105,12 +114,12 @@ impl Inner {
         }
         let plain = self.login.options();
         let found = |features: SessionFeatures| {
-            match (features.keeps_sessions, &self.builder.listen_url) {
+            match (features.keeps_sessions, self.has_listen_url) {
                 (true, _) => {}
-                (false, Some(_)) => {
+                (false, true) => {
                     tracing::info!("detected a connection pooler in transaction mode")
                 }
-                (false, None) => tracing::info!(
+                (false, false) => tracing::info!(
                     "detected a connection pooler in transaction mode, which does not deliver notifications: events from other processes are only found by polling, unless the store has a `listen_url`"
                 ),
             }
@@ -138,7 +147,7 @@ impl Inner {
         statement: &Statement,
         binds: Binds,
     ) -> Result<Vec<PgRow>> {
-        self.internal_pool().await?;
+        self.ready_internal_pool().await?;
         Box::pin(self.try_fetch(statement, binds))
             .await
             .map_err(|error| self.failed(what, error))
@@ -186,7 +195,7 @@ impl Inner {
         what: &str,
         statement: &Statement,
     ) -> Result<Vec<PgRow>> {
-        self.internal_pool().await?;
+        self.ready_internal_pool().await?;
         for _ in 0..INTERNAL_CONNECTIONS {
             match self.try_fetch(statement, Binds::default()).await {
                 Err(Some(error)) if is_connection_lost(&error) => {}
@@ -196,18 +205,21 @@ impl Inner {
         self.fetch(what, statement, Binds::default()).await
     }
 
-    /// Reads the server's current time, rather than the start time of a transaction.
-    pub(crate) async fn server_time(&self) -> Result<Timestamp> {
-        const READING: &str = "read the server's clock";
-        let rows = self
-            .fetch(READING, &self.sql.clock, Binds::default())
-            .await?;
-        let row = rows
-            .first()
-            .ok_or_else(|| Error::store("the server did not return its current time", None))?;
-        row.try_get_unchecked::<Time, _>(0)
-            .map(Timestamp::from)
-            .map_err(|error| store_error(READING, error))
+    /// Returns the `SET` statements that make the server notice a lost client, each preceded by a semicolon. `scope` is
+    /// `LOCAL` or `SESSION`.
+    pub(crate) fn liveness_settings(&self, scope: &str) -> String {
+        let check = self.link.server().checks_client.then_some(CHECK_CLIENT);
+        let settings = KEEPALIVES.into_iter().chain(check);
+        settings
+            .flat_map(|one| ["; SET ", scope, " ", one])
+            .collect()
+    }
+
+    pub(crate) fn answer<'a, T>(
+        &'a self,
+        call: impl Future<Output = Result<T>> + Send + 'a,
+    ) -> Answer<'a, T> {
+        Box::pin(call.map_err(|error| with_address(error, &self.address)))
     }
 }
 

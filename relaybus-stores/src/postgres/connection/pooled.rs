@@ -18,8 +18,8 @@ pub(crate) const BEGIN_INTERNAL: &str =
 /// It does not dereference to the connection, so that a statement cannot bypass the [`Watchdog`].
 #[derive(Debug)]
 pub(crate) struct Pooled {
-    pub(super) connection: PoolConnection<Postgres>,
-    pub(super) watchdog: Arc<Watchdog>,
+    pub(crate) connection: PoolConnection<Postgres>,
+    pub(crate) watchdog: Arc<Watchdog>,
     /// Whether a drop returns the connection to the pool, instead of closing it.
     pub(crate) is_reusable: bool,
 }
@@ -95,7 +95,7 @@ impl Drop for Pooled {
 }
 
 /// Pings all idle connections at once. They usually go silent together, and would otherwise delay one call each.
-pub(super) fn test_idle(pool: &PgPool, watchdog: &Arc<Watchdog>) {
+pub(crate) fn test_idle(pool: &PgPool, watchdog: &Arc<Watchdog>) {
     for mut idle in (0..pool.num_idle()).map_while(|_| pool.try_acquire()) {
         let (returning, watchdog) = (return_to_pool(&mut idle), Arc::clone(watchdog));
         detach(async move {

@@ -10,9 +10,8 @@ use std::time::{Duration, Instant};
 
 use relaybus::Error;
 
+use super::{CONNECTION_WAIT, Connections};
 use crate::postgres::background::{elapsed_since, instant, run_to_completion, timeout};
-use crate::postgres::inner::Inner;
-use crate::postgres::options::CONNECTION_WAIT;
 
 const POOLER_WAIT: Duration = Duration::from_secs(2);
 
@@ -38,7 +37,7 @@ impl WaitingSince {
     }
 }
 
-impl Inner {
+impl Connections {
     /// Runs `work`, which needs a second connection while the calling publisher holds a transaction open. Behind a
     /// pooler, such publishers can occupy every server connection and deadlock. The wait therefore has a deadline,
     /// which is counted from when the first of the waiting publishers began to wait. Returns `None` once that deadline
@@ -54,11 +53,11 @@ impl Inner {
             (true, false) => POOLER_WAIT,
             (false, _) => CONNECTION_WAIT,
         };
-        let (inner, since) = (Arc::clone(self), self.waiting_since.join());
+        let (connections, since) = (Arc::clone(self), self.waiting_since.join());
         let left: Duration = limit.checked_sub(elapsed_since(*since))?;
         let task = run_to_completion(Box::pin(async move {
             let (_since, value) = (since, work.await);
-            *inner.waiting_since.lock() = Weak::new();
+            *connections.waiting_since.lock() = Weak::new();
             value
         }));
         timeout(left, task).await.flatten()

@@ -11,12 +11,12 @@ use sqlx_core::transaction::TransactionManager;
 
 /// Begins a transaction of which sqlx knows, so that a nested `begin` creates a savepoint. A public `Transaction` would
 /// own the connection, and offers no way to close a silent one.
-pub(super) async fn begin(connection: &mut PgConnection, statement: SqlStr) -> sqlx::Result<()> {
+pub(crate) async fn begin(connection: &mut PgConnection, statement: SqlStr) -> sqlx::Result<()> {
     PgTransactionManager::begin(connection, Some(statement)).await
 }
 
 /// Commits the transaction of [`begin`].
-pub(super) async fn commit(connection: &mut PgConnection) -> sqlx::Result<()> {
+pub(crate) async fn commit(connection: &mut PgConnection) -> sqlx::Result<()> {
     PgTransactionManager::commit(connection).await
 }
 

@@ -8,16 +8,16 @@ use sqlx::{ConnectOptions, Connection};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
+use super::Connections;
 use crate::postgres::background::{SERVER_TIMEOUT, timeout};
 use crate::postgres::error::{ENABLE_TLS, is_built_without_tls};
-use crate::postgres::inner::Inner;
 
 /// Returns a row if the server offers TLS.
 const OFFERS_TLS: &str = "SELECT 1 WHERE current_setting('ssl', true) = 'on'";
 /// The protocol's `SSLRequest` message.
 const SSL_REQUEST: [u8; 8] = [0, 0, 0, 8, 4, 210, 22, 47];
 
-impl Inner {
+impl Connections {
     /// Fails if the store's connections are unencrypted although the server offers TLS. It decides from the
     /// client's side, because behind a pooler `pg_stat_ssl` describes the pooler's connection.
     pub(in crate::postgres) async fn check_tls(&self) -> Result<()> {

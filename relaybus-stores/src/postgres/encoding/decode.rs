@@ -1,9 +1,13 @@
 //! Decodes the rows that a statement has returned.
 
 use relaybus::Result;
+use relaybus::clock::Timestamp;
+use relaybus::event::OrderingKey;
+use relaybus::registry::HandlerId;
 use sqlx::postgres::PgRow;
 use sqlx::{Decode, Postgres, Row};
 
+use super::args::Time;
 use crate::postgres::error::store_error;
 
 /// Decodes each row with `read`. `what` names the operation in the error's message.
@@ -26,4 +30,18 @@ pub(crate) fn first_or_default<T: Default + for<'r> Decode<'r, Postgres>>(
     value
         .unwrap_or_else(|| Ok(T::default()))
         .map_err(|error| store_error(what, error))
+}
+
+pub(crate) fn handler(row: &PgRow, column: &str) -> sqlx::Result<HandlerId> {
+    row.try_get::<String, _>(column).map(HandlerId::stored)
+}
+
+pub(crate) fn time(row: &PgRow, column: &str) -> sqlx::Result<Timestamp> {
+    row.try_get_unchecked::<Time, _>(column)
+        .map(Timestamp::from)
+}
+
+pub(crate) fn key(row: &PgRow) -> sqlx::Result<Option<OrderingKey>> {
+    let key: Option<String> = row.try_get("key")?;
+    Ok(key.map(OrderingKey::stored))
 }

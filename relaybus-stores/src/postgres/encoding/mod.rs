@@ -3,4 +3,4 @@
 pub(super) mod args;
 pub(super) mod decode;
 pub(super) mod event_columns;
-pub(super) mod handler_numbers;
+pub(super) mod limits;

@@ -13,11 +13,11 @@ use relaybus::{Result, clock::Timestamp};
 use sqlx::Row;
 use sqlx::postgres::PgRow;
 
-use super::admin_query::AdminQuery;
+use super::Operator;
 use super::held_locks::origin;
 use crate::optional_steps::index_problem;
+use crate::postgres::connection::admin_query::AdminQuery;
 use crate::postgres::encoding::args::{Binds, Time};
-use crate::postgres::inner::Inner;
 
 /// A held-back vacuum is reported only when the deliveries table has at least this many dead tuples.
 const MIN_DEAD_ROWS: u64 = 10_000;
@@ -32,14 +32,17 @@ const MIN_TRANSACTIONS_WITHOUT_TIME: u64 = 100_000;
 const STANDBY_FIX: &str =
     "End the oldest transaction on the standby, or turn off its `hot_standby_feedback`.";
 
-pub(super) async fn list(store: &Inner, now: Timestamp) -> Result<Vec<DatabaseProblem>> {
+pub(super) async fn list(store: &Operator, now: Timestamp) -> Result<Vec<DatabaseProblem>> {
     let query = AdminQuery::new(
         "check what holds back vacuum",
-        &store.sql.vacuum_holder,
+        &store.db.sql.vacuum_holder,
         Binds::default(),
     );
-    let mut found = vec![index_problem(&store.missing_index_names().await?)];
-    match query.fetch(store, |row| problem(row, now)).await {
+    let mut found = vec![index_problem(&store.db.schema.missing_index_names().await?)];
+    match query
+        .fetch(&store.db.connections, |row| problem(row, now))
+        .await
+    {
         Ok(holders) => found.extend(holders),
         // This check needs the server's statistics views, to which a server can deny access. Report the other problems
         // anyway.

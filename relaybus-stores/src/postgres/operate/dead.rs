@@ -4,15 +4,15 @@ use relaybus::store::operate::{Count, Counting, DeadGroup, DeadRange, ErrorId};
 use relaybus::{Result, registry::HandlerId};
 use sqlx::Row;
 
-use super::admin_query::AdminQuery;
-use super::rows;
+use super::{Operator, rows};
+use crate::postgres::connection::admin_query::AdminQuery;
 use crate::postgres::encoding::args::{Binds, Time};
-use crate::postgres::inner::Inner;
+use crate::postgres::encoding::decode;
 
 const COUNTING: &str = "count dead letters";
 
 pub(super) async fn groups(
-    store: &Inner,
+    store: &Operator,
     handler: Option<&HandlerId>,
     counted: u64,
     limit: usize,
@@ -24,23 +24,32 @@ pub(super) async fn groups(
         // Read at least one dead letter per error group, because the oldest one provides the group's `first_at`.
         .bind("counted", rows::bigint(counted.max(1)))
         .bind("limit", rows::bigint(limit));
-    let groups = AdminQuery::new(COUNTING, &store.sql.dead_groups, binds).fetch(store, |row| {
-        Ok(DeadGroup {
-            handler: rows::handler(row, "name")?,
-            error_id: ErrorId(row.try_get("kind")?),
-            count: rows::count(row, "letters", counted)?,
-            first_at: rows::time(row, "first_at")?,
-            last_at: rows::time(row, "last_at")?,
-        })
-    });
+    let groups = AdminQuery::new(COUNTING, &store.db.sql.dead_groups, binds).fetch(
+        &store.db.connections,
+        |row| {
+            Ok(DeadGroup {
+                handler: decode::handler(row, "name")?,
+                error_id: ErrorId(row.try_get("kind")?),
+                count: rows::count(row, "letters", counted)?,
+                first_at: decode::time(row, "first_at")?,
+                last_at: decode::time(row, "last_at")?,
+            })
+        },
+    );
     groups.await
 }
 
-pub(super) async fn count(store: &Inner, range: &DeadRange, counting: Counting) -> Result<Count> {
+pub(super) async fn count(
+    store: &Operator,
+    range: &DeadRange,
+    counting: Counting,
+) -> Result<Count> {
     let counted = counting.limit();
     let binds = range_binds(range, i32::MIN).bind("counted", rows::bigint(counted));
-    let query = AdminQuery::new(COUNTING, &store.sql.count_dead, binds).timeout_for(counting);
-    let counts = query.fetch(store, |row| rows::count(row, "letters", counted));
+    let query = AdminQuery::new(COUNTING, &store.db.sql.count_dead, binds).timeout_for(counting);
+    let counts = query.fetch(&store.db.connections, |row| {
+        rows::count(row, "letters", counted)
+    });
     Ok(counts.await?.pop().unwrap_or_default())
 }
 

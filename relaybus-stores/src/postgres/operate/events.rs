@@ -6,34 +6,36 @@ use relaybus::store::operate::{COUNTED, EventSearch, Page, StoredEvent, invalid_
 use sqlx::Row;
 use sqlx::postgres::PgRow;
 
-use super::admin_query::AdminQuery;
-use super::rows;
+use super::{Operator, rows};
 use crate::ids::uuid_bytes;
+use crate::postgres::connection::admin_query::AdminQuery;
 use crate::postgres::encoding::args::{Binds, encode_id};
 use crate::postgres::encoding::event_columns::envelope;
-use crate::postgres::inner::Inner;
 
 /// An upper bound that sorts after every stored event id.
 const END: [u8; 17] = [0xff; 17];
 
 pub(super) async fn search(
-    store: &Inner,
+    store: &Operator,
     search: EventSearch<'_>,
     limit: usize,
 ) -> Result<Page<StoredEvent>> {
     let (statement, binds) = match search {
         EventSearch::Ids(ids) => {
             let ids: Vec<_> = ids.iter().map(|id| encode_id(id.as_str())).collect();
-            (&store.sql.events_by_id, Binds::default().bind("ids", ids))
+            (
+                &store.db.sql.events_by_id,
+                Binds::default().bind("ids", ids),
+            )
         }
-        EventSearch::Prefix(prefix) => (&store.sql.events_between, ranges_of(prefix)),
+        EventSearch::Prefix(prefix) => (&store.db.sql.events_between, ranges_of(prefix)),
         EventSearch::Newest(after) => {
             let before = match after {
                 Some(text) => decode_cursor(text).ok_or_else(|| invalid_cursor(text))?,
                 None => END.to_vec(),
             };
             (
-                &store.sql.events_before,
+                &store.db.sql.events_before,
                 Binds::default().bind("before", before),
             )
         }
@@ -41,7 +43,7 @@ pub(super) async fn search(
     let limit = limit.max(1);
     let binds = binds.bind("limit", rows::bigint(limit.saturating_add(1)));
     let found = AdminQuery::new("read events", statement, binds)
-        .fetch(store, read)
+        .fetch(&store.db.connections, read)
         .await?;
     let has_more = matches!(search, EventSearch::Newest(_)) && found.len() > limit;
     let last = found.get(limit - 1).filter(|_| has_more);

@@ -9,17 +9,22 @@ use relaybus::{Result, clock::Timestamp};
 use sqlx::Row;
 use sqlx::postgres::PgRow;
 
-use super::admin_query::AdminQuery;
+use super::Operator;
+use crate::postgres::connection::admin_query::AdminQuery;
 use crate::postgres::encoding::args::{Binds, Time};
-use crate::postgres::inner::Inner;
 
-pub(super) async fn list(store: &Inner, now: Timestamp) -> Result<Vec<(Waiters, DatabaseProblem)>> {
+pub(super) async fn list(
+    store: &Operator,
+    now: Timestamp,
+) -> Result<Vec<(Waiters, DatabaseProblem)>> {
     let query = AdminQuery::new(
         "check for lock waits",
-        &store.sql.lock_holders,
+        &store.db.sql.lock_holders,
         Binds::default(),
     );
-    let mut found = query.fetch(store, |row| lock_holder(row, now)).await?;
+    let mut found = query
+        .fetch(&store.db.connections, |row| lock_holder(row, now))
+        .await?;
     // The check may read the store's tables, so it must not wait behind a lock on them.
     if found
         .iter()
@@ -34,16 +39,16 @@ pub(super) async fn list(store: &Inner, now: Timestamp) -> Result<Vec<(Waiters, 
     Ok(found)
 }
 
-async fn write_freeze(store: &Inner, now: Timestamp) -> Result<Option<DatabaseProblem>> {
+async fn write_freeze(store: &Operator, now: Timestamp) -> Result<Option<DatabaseProblem>> {
     const CHECKING: &str = "check whether the database is read-only";
-    let query = AdminQuery::new(CHECKING, &store.sql.write_freeze, Binds::default());
-    let Some(problem) = query.fetch(store, read_only).await?.pop() else {
+    let query = AdminQuery::new(CHECKING, &store.db.sql.write_freeze, Binds::default());
+    let Some(problem) = query.fetch(&store.db.connections, read_only).await?.pop() else {
         return Ok(None);
     };
     // The workers' role may override the setting.
     let binds = Binds::default().bind("now", Time::from(now));
-    let query = AdminQuery::new(CHECKING, &store.sql.renewed_session, binds);
-    let renewed = query.fetch(store, |_| Ok(())).await?;
+    let query = AdminQuery::new(CHECKING, &store.db.sql.renewed_session, binds);
+    let renewed = query.fetch(&store.db.connections, |_| Ok(())).await?;
     Ok(renewed.is_empty().then_some(problem))
 }
 

@@ -16,20 +16,20 @@ use relaybus::{
 use sqlx::Row;
 use sqlx::postgres::PgRow;
 
+use super::Operator;
 use crate::postgres::encoding::args::{Binds, Time, decode_id, encode_id, key_hash};
 use crate::postgres::encoding::decode::each_row;
 use crate::postgres::encoding::event_columns::envelope;
 use crate::postgres::error::store_error;
-use crate::postgres::inner::Inner;
 
 const LISTING: &str = "list deliveries";
 const LISTING_EVENTS: &str = "list events";
 
-impl Inner {
+impl Operator {
     pub(crate) async fn list_deliveries(&self, query: &DeliveryQuery) -> Result<DeliveryPage> {
         let failed = |error| store_error(LISTING, error);
         let handler = match &query.handler {
-            Some(name) => match self.known_handler(name).await? {
+            Some(name) => match self.db.schema.known_handler(name).await? {
                 Some(number) => Some(number),
                 None => return Ok(DeliveryPage::default()),
             },
@@ -38,9 +38,9 @@ impl Inner {
         let wants = |status: DeliveryStatus| query.status.is_none_or(|wanted| wanted == status);
         let dead_only = query.status == Some(DeliveryStatus::Dead);
         let text = if dead_only {
-            &self.sql.list_dead
+            &self.db.sql.list_dead
         } else {
-            &self.sql.list
+            &self.db.sql.list
         };
         let key = query.key.as_ref().map(|key| key.as_str());
         let limit = query.limit.max(1);
@@ -68,7 +68,7 @@ impl Inner {
                 binds = binds.bind(name, wants(status));
             }
         }
-        let rows = self.fetch(LISTING, text, binds).await?;
+        let rows = self.db.connections.fetch(LISTING, text, binds).await?;
         let mut page = DeliveryPage::default();
         let mut last = None;
         for row in rows.iter().take(limit) {
@@ -96,7 +96,9 @@ impl Inner {
             .bind("limit", i64::try_from(limit + 1).unwrap_or(i64::MAX))
             .bind("type", query.event_type.as_ref().map(|name| name.as_str()));
         let rows = self
-            .fetch(LISTING_EVENTS, &self.sql.events_listed, binds)
+            .db
+            .connections
+            .fetch(LISTING_EVENTS, &self.db.sql.events_listed, binds)
             .await?;
         let events = each_row(LISTING_EVENTS, &rows, |row| Ok(envelope(row, 0)?.0))?;
         Ok(EventPage::of(events, limit))

@@ -17,14 +17,13 @@ use relaybus::store::operate::{COUNTED, Chain, Delivery, EventSearch, Located};
 use relaybus::{Result, event::EventId};
 use sqlx::Row;
 
-use super::admin_query::AdminQuery;
-use super::{events, rows};
+use super::{Operator, events, rows};
+use crate::postgres::connection::admin_query::AdminQuery;
 use crate::postgres::encoding::args::{Binds, encode_id, key_hash};
-use crate::postgres::inner::Inner;
 
 const LOOKING: &str = "look up deliveries";
 
-pub(super) async fn event(store: &Inner, id: &EventId) -> Result<Option<Located>> {
+pub(super) async fn event(store: &Operator, id: &EventId) -> Result<Option<Located>> {
     let search = EventSearch::Ids(std::slice::from_ref(id));
     let Some(event) = events::search(store, search, 1).await?.items.pop() else {
         return Ok(None);
@@ -32,28 +31,31 @@ pub(super) async fn event(store: &Inner, id: &EventId) -> Result<Option<Located>
     let key = event.envelope.key.as_ref();
     let key: Option<i64> = key.map(|key| key_hash(key.as_str()));
     let binds = event_binds(vec![(encode_id(id.as_str()), key)]);
-    let query = AdminQuery::new(LOOKING, &store.sql.deliveries_of, binds);
-    let deliveries = query.fetch(store, rows::delivery).await?;
+    let query = AdminQuery::new(LOOKING, &store.db.sql.deliveries_of, binds);
+    let deliveries = query.fetch(&store.db.connections, rows::delivery).await?;
     Ok(Some(Located { event, deliveries }))
 }
 
 /// Looks up the deliveries `ids` through their events. It reads no payloads, and searches only among the handlers that
 /// `ids` name, because finding another handler's delivery of the same event may take a scan.
-pub(super) async fn deliveries(store: &Inner, ids: &[DeliveryId]) -> Result<Vec<Delivery>> {
+pub(super) async fn deliveries(store: &Operator, ids: &[DeliveryId]) -> Result<Vec<Delivery>> {
     let events: Vec<Vec<u8>> = ids
         .iter()
         .map(|id| encode_id(id.event_id().as_str()))
         .collect();
     let binds = Binds::default().bind("ids", events);
-    let events = AdminQuery::new(LOOKING, &store.sql.event_keys, binds).fetch(store, |row| {
-        let key: Option<&str> = row.try_get("key")?;
-        Ok((row.try_get("id")?, key.map(key_hash)))
-    });
+    let events = AdminQuery::new(LOOKING, &store.db.sql.event_keys, binds).fetch(
+        &store.db.connections,
+        |row| {
+            let key: Option<&str> = row.try_get("key")?;
+            Ok((row.try_get("id")?, key.map(key_hash)))
+        },
+    );
     let handlers: BTreeSet<&str> = ids.iter().map(|id| id.handler().as_str()).collect();
     let handlers: Vec<String> = handlers.into_iter().map(str::to_owned).collect();
     let binds = event_binds(events.await?).bind("handlers", handlers);
-    let query = AdminQuery::new(LOOKING, &store.sql.deliveries_of_handlers, binds);
-    query.fetch(store, rows::delivery).await
+    let query = AdminQuery::new(LOOKING, &store.db.sql.deliveries_of_handlers, binds);
+    query.fetch(&store.db.connections, rows::delivery).await
 }
 
 /// Binds each event's encoded id and the hash of its ordering key, by which the event's deliveries are looked up.
@@ -62,7 +64,7 @@ fn event_binds(events: Vec<(Vec<u8>, Option<i64>)>) -> Binds {
     Binds::default().bind("events", events).bind("keys", keys)
 }
 
-pub(super) async fn chain(store: &Inner, delivery: &Delivery) -> Result<Option<Chain>> {
+pub(super) async fn chain(store: &Operator, delivery: &Delivery) -> Result<Option<Chain>> {
     let Some(key) = &delivery.key else {
         return Ok(None);
     };
@@ -71,12 +73,13 @@ pub(super) async fn chain(store: &Inner, delivery: &Delivery) -> Result<Option<C
         .bind("key", key_hash(key.as_str()))
         .bind("event", encode_id(delivery.id.event_id().as_str()))
         .bind("counted", rows::bigint(COUNTED));
-    let chains = AdminQuery::new(LOOKING, &store.sql.chain, binds).fetch(store, |row| {
-        Ok(Chain {
-            first: rows::delivery(row)?,
-            ahead: rows::count(row, "ahead", COUNTED)?,
-            behind: rows::count(row, "behind", COUNTED)?,
-        })
-    });
+    let chains =
+        AdminQuery::new(LOOKING, &store.db.sql.chain, binds).fetch(&store.db.connections, |row| {
+            Ok(Chain {
+                first: rows::delivery(row)?,
+                ahead: rows::count(row, "ahead", COUNTED)?,
+                behind: rows::count(row, "behind", COUNTED)?,
+            })
+        });
     Ok(chains.await?.pop())
 }

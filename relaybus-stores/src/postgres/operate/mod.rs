@@ -32,11 +32,9 @@
 //!
 //! Queries lock no rows. `admin_query` documents their limits.
 
-mod admin_query;
 mod database_problems;
 mod dead;
 mod deliver;
-mod error_ids;
 mod events;
 mod hand_over;
 mod held_locks;
@@ -47,25 +45,31 @@ mod parked;
 mod pauses;
 mod queues;
 mod reports;
-mod rows;
+pub(crate) mod rows;
 mod sessions;
+pub(super) mod spare;
 mod step;
 mod subscriptions;
 
-use futures_util::TryFutureExt;
+use std::sync::Arc;
+
 use relaybus::Result;
 use relaybus::store::operate::Answer;
+use tokio::sync::Semaphore;
 
-use super::error::with_address;
-use super::inner::Inner;
+use self::spare::IdleAdminConnection;
+use super::append::Publisher;
+use super::db::Db;
+use super::dispatch::Sessions;
+use super::retention::Retention;
 use crate::admin_store::admin_store;
 
 admin_store! {
-    for Inner;
-    description: Inner::describe;
-    purge_slack: Duration::from_secs(super::settle::SLACK_SECONDS);
+    for Operator;
+    description: Operator::describe;
+    purge_slack: Duration::from_secs(super::dispatch::settle::SLACK_SECONDS);
     lists_newest_first: false;
-    Inner::answer {
+    Operator::with_address {
         queues: queues::count,
         count_retries: queues::retries,
         page: page::read,
@@ -91,12 +95,47 @@ admin_store! {
     }
 }
 
-impl Inner {
-    fn describe(&self) -> String {
-        format!("PostgreSQL, schema {}", self.names.schema)
+/// Runs admin queries and actions, and changes subscriptions.
+#[derive(Debug)]
+pub(crate) struct Operator {
+    db: Arc<Db>,
+    publisher: Arc<Publisher>,
+    retention: Arc<Retention>,
+    sessions: Arc<Sessions>,
+    /// Limits how many transactions of admin actions run at the same time, each on its own connection.
+    admin_step_permits: Arc<Semaphore>,
+    idle_admin_connection: Arc<IdleAdminConnection>,
+}
+
+impl Operator {
+    pub(crate) fn new(
+        db: Arc<Db>,
+        publisher: Arc<Publisher>,
+        retention: Arc<Retention>,
+        sessions: Arc<Sessions>,
+    ) -> Self {
+        Self {
+            db,
+            publisher,
+            retention,
+            sessions,
+            admin_step_permits: Arc::new(Semaphore::new(2)),
+            idle_admin_connection: Arc::default(),
+        }
     }
 
-    fn answer<'a, T>(&'a self, call: impl Future<Output = Result<T>> + Send + 'a) -> Answer<'a, T> {
-        Box::pin(call.map_err(|error| with_address(error, &self.address)))
+    pub(crate) fn idle_admin_connection(&self) -> &Arc<IdleAdminConnection> {
+        &self.idle_admin_connection
+    }
+
+    fn with_address<'a, T>(
+        &'a self,
+        call: impl Future<Output = Result<T>> + Send + 'a,
+    ) -> Answer<'a, T> {
+        self.db.connections.answer(call)
+    }
+
+    fn describe(&self) -> String {
+        format!("PostgreSQL, schema {}", self.db.names.schema)
     }
 }

@@ -4,29 +4,28 @@ use relaybus::store::operate::{Counting, Delivery, Listing, Page, invalid_cursor
 use relaybus::{Result, clock::Timestamp, registry::HandlerId};
 use sqlx::Row;
 
-use super::admin_query::AdminQuery;
 use super::dead::range_binds;
-use super::rows;
+use super::{Operator, rows};
+use crate::postgres::connection::admin_query::AdminQuery;
 use crate::postgres::encoding::args::{Binds, Time, key_hash};
-use crate::postgres::inner::Inner;
 use crate::postgres::sql::Sql;
 use crate::statements::Statement;
 
 pub(super) async fn read(
-    store: &Inner,
+    store: &Operator,
     listing: &Listing,
     after: Option<&str>,
     limit: usize,
 ) -> Result<Page<Delivery>> {
     let after = after.map(|text| PageCursor::parse(text).ok_or_else(|| invalid_cursor(text)));
-    let (statement, binds) = statement(&store.sql, listing, after.transpose()?);
+    let (statement, binds) = statement(&store.db.sql, listing, after.transpose()?);
     let limit = limit.max(1);
     let binds = binds.bind("limit", rows::bigint(limit.saturating_add(1)));
     let mut query = AdminQuery::new("list deliveries", statement, binds);
     if matches!(listing, Listing::DeadInOrder(_)) {
         query = query.timeout_for(Counting::Exact);
     }
-    let found = query.fetch(store, |row| {
+    let found = query.fetch(&store.db.connections, |row| {
         Ok((rows::delivery(row)?, row.try_get("sequence")?))
     });
     let found: Vec<(Delivery, i64)> = found.await?;

@@ -5,13 +5,12 @@ use relaybus::store::operate::{Delivery, Page, invalid_cursor};
 use relaybus::{Result, registry::HandlerId};
 use sqlx::Row;
 
-use super::admin_query::AdminQuery;
-use super::rows;
+use super::{Operator, rows};
+use crate::postgres::connection::admin_query::AdminQuery;
 use crate::postgres::encoding::args::Binds;
-use crate::postgres::inner::Inner;
 
 pub(super) async fn page(
-    store: &Inner,
+    store: &Operator,
     handler: &HandlerId,
     after: Option<&str>,
     limit: usize,
@@ -26,8 +25,8 @@ pub(super) async fn page(
         .bind("key", key)
         .bind("sequence", sequence)
         .bind("limit", rows::bigint(limit.saturating_add(1)));
-    let query = AdminQuery::new("list deliveries", &store.sql.page_parked, binds);
-    let found = query.fetch(store, |row| {
+    let query = AdminQuery::new("list deliveries", &store.db.sql.page_parked, binds);
+    let found = query.fetch(&store.db.connections, |row| {
         Ok((
             rows::delivery(row)?,
             row.try_get("key_number")?,

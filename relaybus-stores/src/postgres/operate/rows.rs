@@ -1,14 +1,15 @@
 //! Column decoding and bind parameters that several admin queries and actions share.
 
-use relaybus::event::{EventId, EventType, OrderingKey};
+use relaybus::event::{EventId, EventType};
 use relaybus::store::operate::{Count, Delivery, ErrorId, Failure};
 use relaybus::store::{DeliveryId, DeliveryStatus};
-use relaybus::{clock::Timestamp, observe::ErrorInfo, registry::HandlerId};
+use relaybus::{observe::ErrorInfo, registry::HandlerId};
 use sqlx::Row;
 use sqlx::postgres::PgRow;
 
-use crate::postgres::encoding::args::{Time, decode_id};
-use crate::postgres::lease::rename::session_name;
+use crate::postgres::dispatch::lease::rename::session_name;
+use crate::postgres::encoding::args::decode_id;
+use crate::postgres::encoding::decode::{handler, key, time};
 
 /// Decodes a delivery from a row with the columns of the SQL fragment `delivery_columns` in `queries.sql`.
 pub(super) fn delivery(row: &PgRow) -> sqlx::Result<Delivery> {
@@ -41,20 +42,6 @@ pub(super) fn delivery(row: &PgRow) -> sqlx::Result<Delivery> {
         delivery.status = DeliveryStatus::Processing;
     }
     Ok(delivery)
-}
-
-pub(super) fn time(row: &PgRow, column: &str) -> sqlx::Result<Timestamp> {
-    row.try_get_unchecked::<Time, _>(column)
-        .map(Timestamp::from)
-}
-
-pub(super) fn key(row: &PgRow) -> sqlx::Result<Option<OrderingKey>> {
-    let key: Option<String> = row.try_get("key")?;
-    Ok(key.map(OrderingKey::stored))
-}
-
-pub(super) fn handler(row: &PgRow, column: &str) -> sqlx::Result<HandlerId> {
-    row.try_get::<String, _>(column).map(HandlerId::stored)
 }
 
 pub(super) fn handlers(row: &PgRow) -> sqlx::Result<Vec<HandlerId>> {

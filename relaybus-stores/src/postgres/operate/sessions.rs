@@ -5,19 +5,27 @@ use relaybus::store::operate::Session;
 use relaybus::{Result, clock::Timestamp};
 use sqlx::Row;
 
-use super::admin_query::AdminQuery;
-use super::rows;
+use super::{Operator, rows};
+use crate::postgres::connection::admin_query::AdminQuery;
 use crate::postgres::connection::session_connection::SessionConnection;
+use crate::postgres::dispatch::lease::rename::session_name;
+use crate::postgres::dispatch::lease::takeover::{LockedSession, ReleaseReason};
 use crate::postgres::encoding::args::{Binds, clock_number};
-use crate::postgres::inner::Inner;
-use crate::postgres::lease::rename::session_name;
-use crate::postgres::lease::takeover::{LockedSession, ReleaseReason};
+use crate::postgres::encoding::decode;
 
-pub(super) async fn list(store: &Inner, now: Timestamp, steady: Timestamp) -> Result<Vec<Session>> {
+pub(super) async fn list(
+    store: &Operator,
+    now: Timestamp,
+    steady: Timestamp,
+) -> Result<Vec<Session>> {
     let ahead = now.as_micros().saturating_sub(steady.as_micros());
-    let query = AdminQuery::new("list sessions", &store.sql.open_sessions, Binds::default());
-    let sessions = query.fetch(store, |row| {
-        let mut ends = rows::time(row, "lease_expires_at")?.as_micros();
+    let query = AdminQuery::new(
+        "list sessions",
+        &store.db.sql.open_sessions,
+        Binds::default(),
+    );
+    let sessions = query.fetch(&store.db.connections, |row| {
+        let mut ends = decode::time(row, "lease_expires_at")?.as_micros();
         // Correct the stored expiry for any jump of the wall clock since the session opened. The column `ahead` is the
         // wall clock's offset from the monotonic clock at that opening. The current offset minus the stored offset is
         // therefore the size of the jump. That holds only if the session uses the same monotonic clock as this process.
@@ -38,7 +46,7 @@ pub(super) async fn list(store: &Inner, now: Timestamp, steady: Timestamp) -> Re
 ///
 /// An admin process does not know the handlers' backoff settings, so the session's deliveries keep their due times.
 pub(super) async fn end(
-    store: &Inner,
+    store: &Operator,
     connection: &mut SessionConnection,
     owner: &str,
     now: Timestamp,
@@ -46,11 +54,15 @@ pub(super) async fn end(
     // A takeover matches many claimed ids against all due deliveries, which needs a hash join to be fast.
     connection.set("SET LOCAL enable_hashjoin = on").await?;
     let binds = Binds::default().bind("owner", rows::replace_nul(owner));
-    let Some(row) = connection.rows(&store.sql.lock_session, binds).await?.pop() else {
+    let Some(row) = connection
+        .rows(&store.db.sql.lock_session, binds)
+        .await?
+        .pop()
+    else {
         return Ok(Some(0));
     };
     let (session, waits) = (LockedSession::read(&row)?, AfterCrash::default());
     let reason = ReleaseReason::crashed(&waits, now);
-    let is_free = store.free(connection, &session, &reason).await?;
+    let is_free = store.sessions.free(connection, &session, &reason).await?;
     Ok(is_free.then_some(1))
 }

@@ -12,16 +12,17 @@ use relaybus::{Error, Result, clock::Timestamp, registry::HandlerId};
 use sqlx::Row;
 use sqlx::postgres::PgRow;
 
-use super::admin_query::{AdminQuery, FULL_SCAN_TIMEOUT, PAGE_TIMEOUT, acquire_permit};
 use super::deliver::deliver;
 use super::hand_over::hand_over;
 use super::pauses::{pause_binds, target_binds};
-use super::{rows, sessions};
+use super::{Operator, rows, sessions};
 use crate::postgres::background::{elapsed_since, instant, sleep};
+use crate::postgres::connection::admin_query::{
+    AdminQuery, FULL_SCAN_TIMEOUT, PAGE_TIMEOUT, acquire_permit,
+};
 use crate::postgres::connection::session_connection::SessionConnection;
 use crate::postgres::encoding::args::{Binds, Time, claims_column};
 use crate::postgres::error::{sqlstate, store_error};
-use crate::postgres::inner::Inner;
 use crate::postgres::sql::BY_INDEXES;
 
 const ACTING: &str = "apply an admin action";
@@ -38,15 +39,15 @@ const PURGING: &str = "SET LOCAL statement_timeout = '300s'; SET LOCAL plan_cach
 const LOCK_RETRY_DELAY: Duration = Duration::from_millis(100);
 
 pub(super) async fn records(
-    store: &Inner,
+    store: &Operator,
     before: Option<u64>,
     limit: usize,
 ) -> Result<Vec<Record>> {
     let binds = Binds::default()
         .bind("before", before.map_or(i64::MAX, rows::bigint))
         .bind("limit", rows::bigint(limit));
-    let query = AdminQuery::new("list actions", &store.sql.records, binds);
-    query.fetch(store, record).await
+    let query = AdminQuery::new("list actions", &store.db.sql.records, binds);
+    query.fetch(&store.db.connections, record).await
 }
 
 fn record(row: &PgRow) -> sqlx::Result<Record> {
@@ -59,10 +60,10 @@ fn record(row: &PgRow) -> sqlx::Result<Record> {
     })
 }
 
-pub(super) async fn apply(store: &Inner, edits: Edits<'_>) -> Result<Record> {
+pub(super) async fn apply(store: &Operator, edits: Edits<'_>) -> Result<Record> {
     let failed = |error| store_error(ACTING, error);
-    store.detect_pooler().await?;
-    if store.internal_pool.is_closed() {
+    store.db.connections.detect_pooler().await?;
+    if store.db.connections.internal_pool().is_closed() {
         return Err(failed(sqlx::Error::PoolClosed));
     }
     let _permit = acquire_permit(&store.admin_step_permits, ACTING).await?;
@@ -71,7 +72,7 @@ pub(super) async fn apply(store: &Inner, edits: Edits<'_>) -> Result<Record> {
     while elapsed_since(began) < PAGE_TIMEOUT {
         match prepared.attempt().await {
             Ok(Some(record)) => {
-                store.wakeups.wake_all();
+                store.db.wakeups.wake_all();
                 match prepared.slack {
                     Some(_) => prepared.connection.close().await,
                     None => store.idle_admin_connection.put(prepared.connection),
@@ -97,7 +98,7 @@ pub(super) async fn apply(store: &Inner, edits: Edits<'_>) -> Result<Record> {
 /// connections. That data is read before the transaction begins, because a step must not wait for a pooled connection
 /// while it holds locks.
 struct PreparedStep<'a> {
-    store: &'a Inner,
+    store: &'a Operator,
     edits: Edits<'a>,
     connection: SessionConnection,
     numbers: HashMap<HandlerId, i16>,
@@ -108,20 +109,22 @@ struct PreparedStep<'a> {
 }
 
 impl<'a> PreparedStep<'a> {
-    async fn new(store: &'a Inner, edits: Edits<'a>) -> Result<Self> {
+    async fn new(store: &'a Operator, edits: Edits<'a>) -> Result<Self> {
         let mut named: Vec<HandlerId> = Vec::new();
         let (mut resumes, mut slack): (bool, Option<f64>) = (false, None);
         for &(edit, _) in &edits.list {
             match edit {
                 Edit::Deliver(handler, _) => named.push(handler.clone()),
                 Edit::Pause(pause) => named.push(pause.target.handler.clone()),
-                Edit::HandOver(from, to, _) if store.known_handler(from).await?.is_some() => {
+                Edit::HandOver(from, to, _)
+                    if store.db.schema.known_handler(from).await?.is_some() =>
+                {
                     named.extend([from.clone(), to.clone()]);
                 }
                 Edit::Resume(..) => resumes = true,
                 Edit::Purge(_) => {
-                    store.check_row_security().await?;
-                    slack = Some(store.slack_seconds().await?);
+                    store.db.schema.check_row_security().await?;
+                    slack = Some(store.retention.slack_seconds().await?);
                 }
                 _ => {}
             }
@@ -130,23 +133,29 @@ impl<'a> PreparedStep<'a> {
             // Check again whether the schema supports queues and rate limits, because another process may have added
             // that support since this process started. With it, new deliveries must be assigned to their queues, and
             // resuming a handler may also have to end its rate limits.
-            store.detect_queues().await?;
+            store.db.schema.detect_queues().await?;
         }
         if !named.is_empty() {
             // Clear the cache of the numbers that stand for handlers in the tables. A long-running dashboard may have
             // cached them before the tables were restored from a backup.
-            store.invalidate_numbers();
+            store.db.schema.invalidate_numbers();
         }
         let limit: Duration = slack.map_or(PAGE_TIMEOUT, |_| FULL_SCAN_TIMEOUT);
         // Reuse the connection that the previous admin action has left open, if any. A purge (`slack` is set) cannot,
         // because it needs a connection with a longer timeout.
         let spare: Option<SessionConnection> =
             slack.map_or_else(|| store.idle_admin_connection.take(), |_| None);
-        let open = || SessionConnection::new(store.login.clone(), limit, Arc::clone(&store.link));
+        let open = || {
+            SessionConnection::new(
+                store.db.connections.login().clone(),
+                limit,
+                Arc::clone(store.db.connections.link()),
+            )
+        };
         Ok(Self {
             store,
             edits,
-            numbers: store.handler_numbers(named.iter()).await?,
+            numbers: store.db.schema.handler_numbers(named.iter()).await?,
             connection: spare.unwrap_or_else(open),
             slack,
         })
@@ -155,7 +164,7 @@ impl<'a> PreparedStep<'a> {
     /// Runs the admin action's transaction once, and returns the action's audit log entry. Returns `None` if another
     /// transaction has locked an affected row, and the caller must then roll back.
     async fn attempt(&mut self) -> sqlx::Result<Option<Record>> {
-        let (sql, step) = (&self.store.sql, self.edits.step);
+        let (sql, step) = (&self.store.db.sql, self.edits.step);
         let plan = || Binds::default().bind("plan", step.plan.as_str());
         let only = |rows: Vec<PgRow>| record(rows.first().ok_or(sqlx::Error::RowNotFound)?);
         let settings: &str = self.slack.map_or(BY_INDEXES, |_| PURGING);
@@ -182,7 +191,7 @@ impl<'a> PreparedStep<'a> {
     /// Makes the changes of one transaction of an admin action. Returns the number of affected rows and whether work is
     /// left for another transaction, or `None` if an affected row is locked.
     async fn apply(&mut self) -> sqlx::Result<Option<(usize, bool)>> {
-        let (store, sql, connection) = (self.store, &self.store.sql, &mut self.connection);
+        let (store, sql, connection) = (self.store, &self.store.db.sql, &mut self.connection);
         // The tables refer to handlers by numbers, which start at 1. An unknown handler maps to 0, and so matches no
         // row.
         let number = |handler: &HandlerId| self.numbers.get(handler).copied().unwrap_or(0);
@@ -236,7 +245,8 @@ impl<'a> PreparedStep<'a> {
                 }
                 Edit::Purge(request) => {
                     let slack: f64 = self.slack.unwrap_or(0.0);
-                    let (purged, more) = store.purge_in(connection, request, slack).await?;
+                    let (purged, more) =
+                        store.retention.purge_in(connection, request, slack).await?;
                     has_more |= more;
                     purged
                 }

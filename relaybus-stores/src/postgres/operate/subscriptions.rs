@@ -11,79 +11,90 @@ use relaybus::store::operate::{Answer, Edits, Page, Record, Step, invalid_cursor
 use relaybus::store::subscriptions::{
     EventSummary, Subscription, SubscriptionChange, SubscriptionStore,
 };
-use relaybus::{Error, Result, clock::Timestamp, registry::HandlerId};
+use relaybus::{Result, clock::Timestamp, registry::HandlerId};
 use sqlx::Row;
 use sqlx::postgres::PgRow;
 
-use super::admin_query::AdminQuery;
 use super::events::{decode_cursor, encode_cursor};
-use super::{rows, step};
+use super::{Operator, rows, step};
+use crate::postgres::connection::admin_query::AdminQuery;
 use crate::postgres::encoding::args::{Binds, Time, decode_id};
-use crate::postgres::encoding::decode::each_row;
-use crate::postgres::inner::Inner;
+use crate::postgres::encoding::decode;
 use crate::statements::Statement;
 
-const READING: &str = "read the subscriptions";
 const CHANGING: &str = "change the subscriptions";
 const RENEWING: &str = "renew the subscriptions of the worker's handlers";
 const PREPARED: &str = "the prepared transaction";
 const SCANNING: &str = "read events";
 
-impl SubscriptionStore for Inner {
+impl SubscriptionStore for Operator {
     fn version(&self) -> Answer<'_, i64> {
-        self.answer(async {
-            self.detect_once().await?;
-            let read = |row: &PgRow| row.try_get::<Option<i64>, _>(0);
-            let found = self.read_all(&self.sql.subscriptions_version, read).await?;
-            // From PostgreSQL 18 on, reading the version's sequence without the privilege returns null instead of an
-            // error.
-            found.first().copied().flatten().ok_or_else(|| {
-                Error::configuration(format!(
-                    "the sequence {} has no readable value: grant `USAGE` on it to this role, or call `nextval` on it once if it was reset",
-                    self.names.table("subscriptions_version")
-                ))
-            })
-        })
+        self.publisher.read_version()
     }
 
     fn subscriptions(&self) -> Answer<'_, Vec<Subscription>> {
-        self.answer(self.read_all(&self.sql.all_subscriptions, subscription))
+        self.publisher.read_subscriptions()
     }
 
     fn add_subscriptions<'a>(&'a self, subscriptions: &'a [Subscription]) -> Answer<'a, ()> {
-        self.answer(self.change_all(CHANGING, &self.sql.add_subscriptions, subscriptions))
+        self.db.connections.answer(self.change_all(
+            CHANGING,
+            &self.db.sql.add_subscriptions,
+            subscriptions,
+        ))
     }
 
     fn confirm_subscriptions<'a>(&'a self, subscriptions: &'a [Subscription]) -> Answer<'a, ()> {
-        self.answer(self.change_all(RENEWING, &self.sql.confirm_subscriptions, subscriptions))
+        self.db.connections.answer(self.change_all(
+            RENEWING,
+            &self.db.sql.confirm_subscriptions,
+            subscriptions,
+        ))
     }
 
     fn remove_subscriptions<'a>(&'a self, subscriptions: &'a [Subscription]) -> Answer<'a, ()> {
-        self.answer(self.change_all(CHANGING, &self.sql.remove_subscriptions, subscriptions))
+        self.db.connections.answer(self.change_all(
+            CHANGING,
+            &self.db.sql.remove_subscriptions,
+            subscriptions,
+        ))
     }
 
     fn prepare_handlers<'a>(&'a self, handlers: &'a [HandlerId]) -> Answer<'a, ()> {
-        self.answer(async { self.handler_numbers(handlers.iter()).await.map(drop) })
+        self.db.connections.answer(async {
+            self.db
+                .schema
+                .handler_numbers(handlers.iter())
+                .await
+                .map(drop)
+        })
     }
 
     fn advance_version(&self) -> Answer<'_, ()> {
-        self.answer(async {
-            self.fetch(CHANGING, &self.sql.advance_version, Binds::default())
+        self.db.connections.answer(async {
+            self.db
+                .connections
+                .fetch(CHANGING, &self.db.sql.advance_version, Binds::default())
                 .await
                 .map(drop)
         })
     }
 
     fn open_transactions(&self) -> Answer<'_, Vec<String>> {
-        self.answer(self.read_all(&self.sql.open_transactions, |row| {
-            let name: &str = row.try_get("virtualtransaction")?;
-            Ok(match row.try_get::<Option<i32>, _>("pid")? {
-                Some(pid) => {
-                    format!("the transaction {name} of the PostgreSQL backend with pid {pid}")
-                }
-                None => format!("{PREPARED} {name} (see `pg_prepared_xacts`)"),
-            })
-        }))
+        self.db.connections.answer(
+            self.publisher
+                .read_all(&self.db.sql.open_transactions, |row| {
+                    let name: &str = row.try_get("virtualtransaction")?;
+                    Ok(match row.try_get::<Option<i32>, _>("pid")? {
+                        Some(pid) => {
+                            format!(
+                                "the transaction {name} of the PostgreSQL backend with pid {pid}"
+                            )
+                        }
+                        None => format!("{PREPARED} {name} (see `pg_prepared_xacts`)"),
+                    })
+                }),
+        )
     }
 
     fn prepared_transactions(&self) -> Answer<'_, Vec<String>> {
@@ -95,9 +106,10 @@ impl SubscriptionStore for Inner {
     }
 
     fn oldest_transaction(&self) -> Answer<'_, Option<Duration>> {
-        self.answer(async {
+        self.db.connections.answer(async {
             let found = self
-                .read_all(&self.sql.oldest_transaction, |row| {
+                .publisher
+                .read_all(&self.db.sql.oldest_transaction, |row| {
                     row.try_get::<Option<f64>, _>(0)
                 })
                 .await?;
@@ -114,9 +126,12 @@ impl SubscriptionStore for Inner {
         limit: usize,
     ) -> Answer<'a, Page<EventSummary>> {
         if let Some(since) = since {
-            return self.answer(self.scan_since(since, after, limit.max(1)));
+            return self
+                .db
+                .connections
+                .answer(self.scan_since(since, after, limit.max(1)));
         }
-        self.answer(async move {
+        self.db.connections.answer(async move {
             let after: Vec<u8> = match after {
                 Some(text) => decode_cursor(text).ok_or_else(|| invalid_cursor(text))?,
                 None => Vec::new(),
@@ -124,8 +139,8 @@ impl SubscriptionStore for Inner {
             let binds = Binds::default()
                 .bind("after", after)
                 .bind("limit", rows::bigint(limit.max(1)));
-            let found = AdminQuery::new(SCANNING, &self.sql.scan_events, binds)
-                .fetch(self, summary)
+            let found = AdminQuery::new(SCANNING, &self.db.sql.scan_events, binds)
+                .fetch(&self.db.connections, summary)
                 .await?;
             let last = found.last().filter(|_| found.len() >= limit);
             Ok(Page {
@@ -136,13 +151,13 @@ impl SubscriptionStore for Inner {
     }
 
     fn recent_events(&self, since: Timestamp, limit: usize) -> Answer<'_, Vec<EventSummary>> {
-        self.answer(async move {
+        self.db.connections.answer(async move {
             let binds = Binds::default()
                 .bind("since", Time::from(since))
                 .bind("limit", rows::bigint(limit));
             let query =
-                AdminQuery::new(SCANNING, &self.sql.recent_events, binds).with_bitmap_scan();
-            let found = query.fetch(self, summary).await?;
+                AdminQuery::new(SCANNING, &self.db.sql.recent_events, binds).with_bitmap_scan();
+            let found = query.fetch(&self.db.connections, summary).await?;
             Ok(found.into_iter().filter_map(|(_, event)| event).collect())
         })
     }
@@ -152,11 +167,13 @@ impl SubscriptionStore for Inner {
         step: &'a Step,
         change: &'a SubscriptionChange,
     ) -> Answer<'a, Record> {
-        self.answer(step::apply(self, Edits::of_subscription(step, change)))
+        self.db
+            .connections
+            .answer(step::apply(self, Edits::of_subscription(step, change)))
     }
 }
 
-impl Inner {
+impl Operator {
     /// Scans by age. A cursor has the time and the id of a page's last event.
     async fn scan_since(
         &self,
@@ -180,10 +197,10 @@ impl Inner {
             .bind("after", after)
             .bind("limit", rows::bigint(limit));
         let query =
-            AdminQuery::new(SCANNING, &self.sql.scan_events_since, binds).with_bitmap_scan();
+            AdminQuery::new(SCANNING, &self.db.sql.scan_events_since, binds).with_bitmap_scan();
         let found = query
-            .fetch(self, |row| {
-                Ok((rows::time(row, "created_at")?, summary(row)?))
+            .fetch(&self.db.connections, |row| {
+                Ok((decode::time(row, "created_at")?, summary(row)?))
             })
             .await?;
         let last = found.last().filter(|_| found.len() >= limit);
@@ -194,18 +211,6 @@ impl Inner {
                 .filter_map(|(_, (_, event))| event)
                 .collect(),
         })
-    }
-
-    async fn read_all<T>(
-        &self,
-        statement: &Statement,
-        read: impl Fn(&PgRow) -> sqlx::Result<T>,
-    ) -> Result<Vec<T>> {
-        each_row(
-            READING,
-            &self.fetch_with_retry(READING, statement).await?,
-            read,
-        )
     }
 
     async fn change_all(
@@ -221,7 +226,7 @@ impl Inner {
             .iter()
             .map(|one| one.handler.clone())
             .collect();
-        let numbers = self.handler_numbers(names.iter()).await?;
+        let numbers = self.db.schema.handler_numbers(names.iter()).await?;
         let handlers = names.iter().filter_map(|name| numbers.get(name));
         let handlers: Vec<i16> = handlers.copied().collect();
         let types: Vec<&str> = subscriptions
@@ -233,18 +238,12 @@ impl Inner {
             .bind("types", types)
             .bind("handlers", handlers)
             .bind("seen", seen);
-        self.fetch(operation, statement, binds).await.map(drop)
+        self.db
+            .connections
+            .fetch(operation, statement, binds)
+            .await
+            .map(drop)
     }
-}
-
-fn subscription(row: &PgRow) -> sqlx::Result<Subscription> {
-    let mut subscription = Subscription::new(
-        HandlerId::stored(row.try_get("handler")?),
-        EventType::stored(row.try_get::<String, _>("type")?),
-        rows::time(row, "seen_at")?,
-    );
-    subscription.is_ready = row.try_get("ready")?;
-    Ok(subscription)
 }
 
 /// Decodes a row into the stored id and the event's summary. The summary is `None` if another program wrote an id that
@@ -252,7 +251,7 @@ fn subscription(row: &PgRow) -> sqlx::Result<Subscription> {
 fn summary(row: &PgRow) -> sqlx::Result<(Vec<u8>, Option<EventSummary>)> {
     let id: Vec<u8> = row.try_get("id")?;
     let event_type = EventType::stored(row.try_get::<String, _>("type")?);
-    let (stored_at, handlers) = (rows::time(row, "created_at")?, rows::handlers(row)?);
+    let (stored_at, handlers) = (decode::time(row, "created_at")?, rows::handlers(row)?);
     let event = decode_id(&id)
         .map(|id| EventSummary::new(EventId::stored(id), event_type, stored_at, handlers));
     let headers: Option<&str> = row.try_get("headers")?;

@@ -23,10 +23,10 @@ use relaybus::store::{ERASED_HEADERS, ERASED_PAYLOAD, EraseRequest};
 use relaybus::{Error, Result};
 use sqlx::Row;
 
+use super::Retention;
 use crate::postgres::background::{lock, run_to_completion};
 use crate::postgres::encoding::args::{Binds, decode_id, encode_id, key_hash, query};
 use crate::postgres::error::store_error;
-use crate::postgres::inner::Inner;
 use crate::postgres::sql::BY_INDEXES;
 use crate::statements::Statement;
 
@@ -34,18 +34,21 @@ const ERASING: &str = "erase payloads";
 /// The number of events that `unerased_events` reads per page, including those that are already erased.
 const PAGE: usize = 2_000;
 
-impl Inner {
+impl Retention {
     pub(crate) async fn erase_payloads(&self, request: &EraseRequest<'_>) -> Result<u64> {
         let events = &request.events;
         let ids: Vec<Vec<u8>> = events.iter().map(|id| encode_id(id.as_str())).collect();
         let by_lookup: bool = self.erases_by_lookup().await?;
-        let lock: Statement = self.sql.lock_unerased.clone();
+        let lock: Statement = self.db.sql.lock_unerased.clone();
         let erase: Statement = match by_lookup {
-            true => self.sql.erase_by_lookup.clone(),
-            false => self.sql.erase.clone(),
+            true => self.db.sql.erase_by_lookup.clone(),
+            false => self.db.sql.erase.clone(),
         };
         let keeps_dead = request.keeps_dead;
-        let (mut tx, prepared) = (self.internal(ERASING).await?, self.prepared());
+        let (mut tx, prepared) = (
+            self.db.connections.internal(ERASING).await?,
+            self.db.connections.prepared(),
+        );
         let ended = run_to_completion(async move {
             tx.begin(if by_lookup { BY_INDEXES } else { "" }).await?;
             let binds = Binds::default()
@@ -82,19 +85,23 @@ impl Inner {
     }
 
     async fn erases_by_lookup(&self) -> Result<bool> {
-        if !self.is_true(&self.sql.prefers_lookup).await? {
+        if !self.is_true(&self.db.sql.prefers_lookup).await? {
             return Ok(false);
         }
         if let Some(finds_all) = *self.lookup_finds_all() {
             return Ok(finds_all);
         }
-        let finds_all: bool = self.is_true(&self.sql.lookup_finds_all).await?;
+        let finds_all: bool = self.is_true(&self.db.sql.lookup_finds_all).await?;
         *self.lookup_finds_all() = Some(finds_all);
         Ok(finds_all)
     }
 
     async fn is_true(&self, statement: &Statement) -> Result<bool> {
-        let rows = self.fetch_with_retry(ERASING, statement).await?;
+        let rows = self
+            .db
+            .connections
+            .fetch_with_retry(ERASING, statement)
+            .await?;
         let answer: sqlx::Result<bool> = rows.first().map_or(Ok(false), |row| row.try_get(0));
         answer.map_err(|error| store_error(ERASING, error))
     }
@@ -112,7 +119,9 @@ impl Inner {
             .bind("headers", ERASED_HEADERS)
             .bind("limit", PAGE as i64);
         let rows = self
-            .fetch(ERASING, &self.sql.unerased_events, binds)
+            .db
+            .connections
+            .fetch(ERASING, &self.db.sql.unerased_events, binds)
             .await?;
         let mut page = Page {
             items: Vec::new(),

@@ -3,3 +3,36 @@
 pub(super) mod candidates;
 mod erase;
 mod purge;
+
+use std::sync::{Arc, Mutex};
+
+use self::candidates::Candidates;
+use super::background::lock;
+use super::db::Db;
+
+/// Purges and erases finished events.
+#[derive(Debug)]
+pub(crate) struct Retention {
+    db: Arc<Db>,
+    /// The expired events that a purge has found and not yet deleted. A purge deletes in batches, and its next batch
+    /// continues with these instead of searching again.
+    purge_candidates: Mutex<Option<Candidates>>,
+    /// Whether erasing payloads can find all deliveries of an event by index lookups, instead of scanning the
+    /// deliveries. `None` until that has been checked.
+    lookup_finds_all: Mutex<Option<bool>>,
+}
+
+impl Retention {
+    pub(crate) fn new(db: Arc<Db>) -> Self {
+        Self {
+            db,
+            purge_candidates: Mutex::default(),
+            lookup_finds_all: Mutex::default(),
+        }
+    }
+
+    /// A failover can undo completions, so the events that were found may be unfinished again.
+    pub(crate) fn forget_candidates(&self) {
+        *lock(&self.purge_candidates) = None;
+    }
+}

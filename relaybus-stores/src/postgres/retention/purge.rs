@@ -20,12 +20,12 @@ use relaybus::store::{PurgeRequest, Purged};
 use relaybus::{Error, Result, clock::Timestamp};
 use sqlx::postgres::PgRow;
 
+use super::Retention;
 use super::candidates::{Candidates, MAX_CANDIDATES};
 use crate::postgres::background::{lock, run_to_completion};
 use crate::postgres::connection::session_connection::SessionConnection;
 use crate::postgres::encoding::args::{Binds, Time, query};
 use crate::postgres::error::store_error;
-use crate::postgres::inner::Inner;
 use crate::revision::setting;
 
 const PURGING: &str = "purge";
@@ -34,10 +34,10 @@ const PURGING: &str = "purge";
 const SEARCHING: &str = "SET LOCAL enable_sort = off; SET LOCAL enable_nestloop = off; SET LOCAL enable_mergejoin = off; \
     SET LOCAL jit = off; SET LOCAL plan_cache_mode = force_custom_plan";
 
-impl Inner {
+impl Retention {
     pub(crate) async fn purge(&self, request: &PurgeRequest) -> Result<Purged> {
         // If row-level security hid an event's deliveries, the event would look completed and be deleted.
-        self.check_row_security().await?;
+        self.db.schema.check_row_security().await?;
         let mut purged = Purged::default();
         let limit = request.limit.max(1);
         self.purge_keys().await?;
@@ -47,7 +47,7 @@ impl Inner {
         if let Some(before) = request.completed_before {
             self.purge_events(before, limit, &mut purged).await?;
         }
-        self.backfill_error_ids().await?;
+        self.db.schema.backfill_error_ids().await?;
         Ok(purged)
     }
 
@@ -59,12 +59,12 @@ impl Inner {
         request: &PurgeRequest,
         slack: f64,
     ) -> sqlx::Result<(usize, bool)> {
-        let rows = request.limit.max(1).min(self.builder.purge_batch);
+        let rows = request.limit.max(1).min(self.db.options.purge_batch);
         let limit = i64::try_from(rows).unwrap_or(i64::MAX);
         let mut dead = 0;
         if let Some(before) = request.dead_before.map(Time::from) {
             let binds = Binds::default().bind("before", before).bind("limit", limit);
-            dead = connection.rows(&self.sql.purge_dead, binds).await?.len();
+            dead = connection.rows(&self.db.sql.purge_dead, binds).await?.len();
         }
         let Some(before) = request.completed_before else {
             return Ok((dead, dead == rows));
@@ -74,12 +74,12 @@ impl Inner {
             None => {
                 connection.set(SEARCHING).await?;
                 let binds = search_binds(before, slack);
-                let search = connection.rows(&self.sql.purge_candidates, binds);
+                let search = connection.rows(&self.db.sql.purge_candidates, binds);
                 Candidates::read(before, &search.await?)?
             }
         };
         let batch: Binds = found.next_batch(rows);
-        let deleted: Vec<PgRow> = connection.rows(&self.sql.purge_delete, batch).await?;
+        let deleted: Vec<PgRow> = connection.rows(&self.db.sql.purge_delete, batch).await?;
         let (events, _) = found.deleted(&deleted)?;
         Ok((dead + events, self.suspend_purge(found) || dead == rows))
     }
@@ -87,10 +87,12 @@ impl Inner {
     /// Deletes the rows of `busy_keys` that no transaction has locked. A publisher with too many ordering keys for
     /// advisory locks writes these rows only to lock its keys, so they are useless once its transaction has ended.
     async fn purge_keys(&self) -> Result<()> {
-        let rows = self.builder.purge_batch;
+        let rows = self.db.options.purge_batch;
         let binds = || Binds::default().bind("limit", i64::try_from(rows).unwrap_or(i64::MAX));
         while self
-            .fetch(PURGING, &self.sql.purge_keys, binds())
+            .db
+            .connections
+            .fetch(PURGING, &self.db.sql.purge_keys, binds())
             .await?
             .len()
             == rows
@@ -101,11 +103,15 @@ impl Inner {
     async fn purge_dead(&self, before: Timestamp, limit: usize, purged: &mut Purged) -> Result<()> {
         let mut left = limit;
         while left > 0 {
-            let rows = left.min(self.builder.purge_batch);
+            let rows = left.min(self.db.options.purge_batch);
             let binds = Binds::default()
                 .bind("before", Time::from(before))
                 .bind("limit", i64::try_from(rows).unwrap_or(i64::MAX));
-            let deleted = self.fetch(PURGING, &self.sql.purge_dead, binds).await?;
+            let deleted = self
+                .db
+                .connections
+                .fetch(PURGING, &self.db.sql.purge_dead, binds)
+                .await?;
             let deleted = deleted.len();
             purged.dead += deleted as u64;
             if deleted < rows {
@@ -129,8 +135,12 @@ impl Inner {
         };
         let mut left: usize = limit;
         while left > 0 && !found.is_empty() {
-            let batch: Binds = found.next_batch(left.min(self.builder.purge_batch));
-            let deleted: Vec<PgRow> = self.fetch(PURGING, &self.sql.purge_delete, batch).await?;
+            let batch: Binds = found.next_batch(left.min(self.db.options.purge_batch));
+            let deleted: Vec<PgRow> = self
+                .db
+                .connections
+                .fetch(PURGING, &self.db.sql.purge_delete, batch)
+                .await?;
             let (events, records) = found
                 .deleted(&deleted)
                 .map_err(|error| store_error(PURGING, error))?;
@@ -144,16 +154,18 @@ impl Inner {
 
     async fn search_expired(&self, before: Timestamp) -> Result<Candidates> {
         let binds: Binds = search_binds(before, self.slack_seconds().await?);
-        let mut tx = self.internal(PURGING).await?;
-        let search = query(&self.sql.purge_candidates, binds).persistent(self.prepared());
+        let mut tx = self.db.connections.internal(PURGING).await?;
+        let search =
+            query(&self.db.sql.purge_candidates, binds).persistent(self.db.connections.prepared());
         let ended = run_to_completion(async move {
             tx.begin(SEARCHING).await?;
             let rows: Vec<PgRow> = tx.run(|on| search.fetch_all(on)).await?;
             tx.commit().await?;
             Candidates::read(before, &rows)
         });
-        let found: sqlx::Result<Candidates> =
-            ended.await.ok_or_else(|| self.failed(PURGING, None))?;
+        let found: sqlx::Result<Candidates> = ended
+            .await
+            .ok_or_else(|| self.db.connections.failed(PURGING, None))?;
         found.map_err(|error| store_error(PURGING, error))
     }
 
@@ -174,7 +186,10 @@ impl Inner {
     }
 
     pub(crate) async fn slack_seconds(&self) -> Result<f64> {
-        if let Some(value) = setting(&self.settings_for(PURGING).await?, "slack_seconds") {
+        if let Some(value) = setting(
+            &self.db.schema.settings_for(PURGING).await?,
+            "slack_seconds",
+        ) {
             return Ok(f64::from(i32::try_from(value).unwrap_or(i32::MAX)));
         }
         Err(Error::store(

@@ -5,19 +5,20 @@ use std::collections::BTreeSet;
 use relaybus::{Error, Result};
 use sqlx::Row;
 
+use super::Schema;
 use crate::postgres::encoding::args::Binds;
 use crate::postgres::encoding::decode::each_row;
-use crate::postgres::inner::Inner;
 
 const CHECKING: &str = "check who can access the tables";
 /// The roles that Supabase, PostgREST and Neon use for requests without a login.
 const ANONYMOUS_ROLES: &str = "anon web_anon anonymous";
 
-impl Inner {
+impl Schema {
     pub(super) async fn check_exposure(&self) -> Result<()> {
         let binds = Binds::default().bind("tables", self.names.all_objects().join(" "));
         let binds = binds.bind("roles", ANONYMOUS_ROLES);
         let rows = self
+            .connections
             .fetch(CHECKING, &self.sql.exposed_tables, binds)
             .await?;
         let exposed: Vec<(String, String)> = each_row(CHECKING, &rows, |row| {

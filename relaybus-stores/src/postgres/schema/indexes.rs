@@ -8,10 +8,9 @@ use relaybus::Result;
 use relaybus::admin::words::printable;
 use sqlx::{AssertSqlSafe, Decode, Executor, PgConnection, Postgres, Row, Type};
 
-use super::{SCHEDULING, Step, initial_indexes};
+use super::{SCHEDULING, Schema, Step, initial_indexes};
 use crate::optional_steps::listed;
 use crate::postgres::error::store_error;
-use crate::postgres::inner::Inner;
 
 /// A subquery for the pids of the backends that hold or await the locks of an index build or an `ALTER TABLE` on the
 /// store's tables. It uses `pg_locks`, which every role can read.
@@ -19,13 +18,13 @@ const SCHEMA_LOCKS: &str = "(SELECT pid FROM pg_locks WHERE mode IN ('ShareUpdat
     AND database = (SELECT oid FROM pg_database WHERE datname = current_database()) \
     AND relation IN (to_regclass('{events}'), to_regclass('{deliveries}'), to_regclass('{sessions}'), to_regclass('{completed}')))";
 
-impl Inner {
+impl Schema {
     /// Returns the upgrade steps whose indexes are missing or invalid, and those that drop a replaced index.
     pub(crate) async fn missing_indexes(&self) -> Result<Vec<Step>> {
-        let timers: bool = self.builder.timers && !self.lacks_timers().await?;
-        let mut steps = Vec::from_iter(initial_indexes(self.builder.history, timers));
-        steps.extend(self.builder.revisions.iter().flatten());
-        if self.detect_queues().await? || self.builder.scheduling {
+        let timers: bool = self.options.timers && !self.lacks_timers().await?;
+        let mut steps = Vec::from_iter(initial_indexes(self.options.history, timers));
+        steps.extend(self.options.revisions.iter().flatten());
+        if self.detect_queues().await? || self.options.scheduling {
             steps.extend(SCHEDULING);
         }
         let conditions = Vec::from_iter(steps.iter().map(|step| step.lacks_index_sql()));
@@ -75,13 +74,13 @@ impl Inner {
         );
     }
 
-    /// Like [`Inner::select`], on the internal pool.
+    /// Like [`Schema::select`], on the internal pool.
     pub(crate) async fn evaluate<T: for<'r> Decode<'r, Postgres> + Type<Postgres> + Send>(
         &self,
         what: &str,
         expression: &str,
     ) -> Result<T> {
-        let mut connection = self.internal(what).await?;
+        let mut connection = self.connections.internal(what).await?;
         let value = connection.run(|on| self.select(on, expression)).await;
         value.map_err(|error| store_error(what, error))
     }

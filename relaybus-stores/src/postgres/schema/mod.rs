@@ -7,7 +7,9 @@
 //! Each step has two forms. [`schema_sql`] applies all steps in one transaction, which suits empty tables.
 //! [`Step::online`] is for tables in use.
 
+pub(super) mod error_ids;
 mod exposure;
+pub(super) mod handler_numbers;
 mod indexes;
 mod name;
 mod row_security;
@@ -16,9 +18,13 @@ mod sequences;
 mod setup;
 mod upgrade;
 
-use std::sync::LazyLock;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, LazyLock, Once, RwLock};
 
-use super::sql::Names;
+use self::handler_numbers::NumberCache;
+use super::connection::Connections;
+use super::sql::{Names, Statements};
+use crate::optional_steps::OptionalSteps;
 use crate::revision::{FIRST_RECORDED, MINIMUM_READER};
 
 /// The schema that holds the tables unless you choose another.
@@ -33,6 +39,80 @@ const LOCK_TIMEOUT: &str = "SET LOCAL lock_timeout = '200ms'";
 
 /// The schema changes that lead from one schema revision to the next.
 pub(super) type Revision = Vec<Step>;
+
+/// The builder's options that decide the stored layout.
+#[derive(Debug)]
+pub(crate) struct SchemaOptions {
+    pub(crate) is_schema_given: bool,
+    pub(crate) history: bool,
+    pub(crate) scheduling: bool,
+    pub(crate) timers: bool,
+    pub(crate) revisions: Vec<Revision>,
+    pub(crate) optional_steps: Vec<Step>,
+}
+
+/// Creates, verifies and upgrades the stored layout, and caches what this process has found in it.
+#[derive(Debug)]
+pub(crate) struct Schema {
+    options: SchemaOptions,
+    names: Arc<Names>,
+    sql: Arc<Statements>,
+    connections: Arc<Connections>,
+    /// Whether the store may call the SQL function that completes deliveries (`sql/complete_function.sql`).
+    has_complete_function: AtomicBool,
+    /// Whether the store may also call the functions that complete by primary key, and that key exists. The sessions
+    /// check this at every sweep.
+    can_complete_by_id: AtomicBool,
+    /// Whether the store may call the variants of all these functions that compare the timeline.
+    has_timeline_functions: AtomicBool,
+    slow_completion_warning: Once,
+    /// The cache that maps handler names to the small integers that stand for them in the tables.
+    handlers: RwLock<NumberCache>,
+    optional_steps: OptionalSteps,
+}
+
+impl Schema {
+    pub(crate) fn new(
+        options: SchemaOptions,
+        names: Arc<Names>,
+        sql: Arc<Statements>,
+        connections: Arc<Connections>,
+    ) -> Self {
+        Self {
+            options,
+            names,
+            sql,
+            connections,
+            has_complete_function: AtomicBool::new(false),
+            can_complete_by_id: AtomicBool::new(false),
+            has_timeline_functions: AtomicBool::new(false),
+            slow_completion_warning: Once::new(),
+            handlers: RwLock::default(),
+            optional_steps: OptionalSteps::default(),
+        }
+    }
+
+    pub(crate) fn has_complete_function(&self) -> bool {
+        self.has_complete_function.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn can_complete_by_id(&self) -> bool {
+        self.can_complete_by_id.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn has_timeline_functions(&self) -> bool {
+        self.has_timeline_functions.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn set_can_complete_by_id(&self, can: bool) {
+        self.can_complete_by_id.store(can, Ordering::Relaxed);
+    }
+
+    /// Stops the upgrade steps that run in the background.
+    pub(crate) fn cancel_optional_steps(&self) {
+        self.optional_steps.cancel();
+    }
+}
 
 /// One change to the schema.
 #[derive(Clone, Copy, Debug)]

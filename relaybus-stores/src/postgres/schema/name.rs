@@ -7,13 +7,14 @@
 use std::sync::atomic::Ordering;
 
 use relaybus::__private::Escaped;
-use relaybus::Result;
+use relaybus::observe::ErrorInfo;
+use relaybus::{Error, Result};
 use sqlx::Row;
 
-use super::{LOCK_TIMEOUT, OPTIONAL_FUNCTIONS};
+use super::{LOCK_TIMEOUT, OPTIONAL_FUNCTIONS, Schema};
+use crate::postgres::connection::handle::RunError;
 use crate::postgres::encoding::args::Binds;
-use crate::postgres::error::{is_connection_lost, store_error};
-use crate::postgres::inner::Inner;
+use crate::postgres::error::{COMPLETING, is_connection_lost, store_error};
 
 const FUNCTIONS: [&str; 2] = [
     include_str!("../sql/publish_function.sql"),
@@ -31,7 +32,7 @@ struct Functions {
     may_compare_timelines: bool,
 }
 
-impl Inner {
+impl Schema {
     /// Decides whether the store may call its SQL function that completes deliveries. The bodies of the store's
     /// functions contain the schema's name, so after the schema is renamed or copied they use the wrong tables, and
     /// must not be called. With `repairs`, this first replaces such functions and adds missing ones.
@@ -85,6 +86,7 @@ impl Inner {
     async fn functions(&self) -> Result<Functions> {
         const LOOKING: &str = "look for the store's functions";
         let rows = self
+            .connections
             .fetch(LOOKING, &self.sql.functions, Binds::default())
             .await?;
         let found: sqlx::Result<Functions> = rows.first().map_or(Ok(Functions::default()), |row| {
@@ -105,5 +107,38 @@ impl Inner {
             .await
             .map_err(failed)?;
         tx.commit().await.map_err(failed)
+    }
+
+    /// Whether the server reports that one of the functions is missing (42883) or forbidden (42501). A handler's `SET ROLE`
+    /// or a deferred trigger can cause the same codes, so the message must name the function, as it does in every language.
+    pub(crate) fn is_function_rejected(&self, error: &RunError) -> bool {
+        let is_function = |word: &str| {
+            let name = word
+                .trim_end_matches("_v2")
+                .strip_prefix(&self.names.prefix);
+            matches!(
+                name,
+                Some("complete" | "complete_by_id" | "complete_by_ids")
+            )
+        };
+        let is_separator = |c: char| !c.is_ascii_alphanumeric() && c != '_';
+        matches!(error.code().as_deref(), Some("42883" | "42501"))
+            && std::iter::successors(Some(error.source()), |cause| cause.source())
+                .any(|cause| cause.to_string().split(is_separator).any(is_function))
+    }
+
+    /// Makes the store complete and commit separately, and returns a retryable error, so that the attempt does not count.
+    pub(crate) fn stop_calling_functions(&self, error: RunError) -> Error {
+        let message =
+            format!("could not {COMPLETING}, because an SQL function was dropped or revoked");
+        let error = Error::store_retryable(message, error.into_source());
+        if self.has_complete_function.swap(false, Ordering::Relaxed) {
+            tracing::warn!(
+                error = %Escaped(&ErrorInfo::of(&error).message),
+                "a function is unavailable, so the store uses slower statements: restore it with the SQL from \
+                 `relaybus setup --print`, or grant EXECUTE on it, and restart the worker"
+            );
+        }
+        error
     }
 }

@@ -8,23 +8,26 @@
 use relaybus::{Error, Result};
 use sqlx::Row;
 
+use super::Schema;
 use crate::postgres::encoding::args::Binds;
 use crate::postgres::error::store_error;
-use crate::postgres::inner::Inner;
 
 const CHECKING: &str = "check the tables for row-level security";
 
-impl Inner {
+impl Schema {
     /// Fails if row-level security can hide a table's rows from this role. Returns whether row-level security applies to
     /// this role on any of the store's tables.
     pub(crate) async fn check_row_security(&self) -> Result<bool> {
         let mut tables: Vec<String> = self.names.all_objects();
-        if !self.builder.timers {
+        if !self.options.timers {
             let timers: String = self.names.table("timers");
             tables.retain(|table| *table != timers);
         }
         let binds = Binds::default().bind("tables", tables.join(" "));
-        let rows = self.fetch(CHECKING, &self.sql.row_security, binds).await?;
+        let rows = self
+            .connections
+            .fetch(CHECKING, &self.sql.row_security, binds)
+            .await?;
         for row in &rows {
             let read = || Ok((row.try_get(0)?, row.try_get(1)?));
             let (table, shows_all): (String, bool) =
@@ -33,7 +36,7 @@ impl Inner {
                 return Err(hidden(&table));
             }
         }
-        self.link.set_row_security(!rows.is_empty());
+        self.connections.link().set_row_security(!rows.is_empty());
         Ok(!rows.is_empty())
     }
 }

@@ -12,17 +12,16 @@
 use relaybus::{Error, Result};
 use sqlx::Row;
 
-use super::DEFAULT_SCHEMA;
 use super::sequences::lacks_a_privilege;
+use super::{DEFAULT_SCHEMA, Schema};
 use crate::postgres::encoding::args::{Binds, key_hash};
 use crate::postgres::error::store_error;
-use crate::postgres::inner::Inner;
 use crate::revision::setting;
 
 /// Selects the first schema of the connection's `search_path` that exists.
 pub(crate) const CURRENT_SCHEMA: &str = "SELECT current_schema()::text";
 
-impl Inner {
+impl Schema {
     /// Fails if new tables would be created in the default schema although the connection selects another.
     pub(super) async fn require_chosen_schema(&self) -> Result<()> {
         match self.implied_schema().await? {
@@ -42,14 +41,16 @@ impl Inner {
 
     /// Compares `current` with the row `record` of `meta`, which it adds if it is missing.
     pub(crate) async fn compare_schema(&self, record: &str, current: Option<&str>) -> Result<()> {
-        let Some(current) = current.filter(|_| !self.builder.is_schema_given) else {
+        let Some(current) = current.filter(|_| !self.options.is_schema_given) else {
             return Ok(());
         };
         let own = key_hash(current);
         let mut recorded = setting(&self.settings().await?, record);
         if recorded.is_none() {
             let binds = Binds::default().bind("name", record).bind("value", own);
-            let added = self.fetch("record the `search_path`", &self.sql.add_setting, binds);
+            let added =
+                self.connections
+                    .fetch("record the `search_path`", &self.sql.add_setting, binds);
             match added.await {
                 Ok(_) => recorded = setting(&self.settings().await?, record),
                 Err(error) if lacks_a_privilege(&error) || self.is_read_only().await? => {}
@@ -68,17 +69,22 @@ impl Inner {
 
     async fn is_read_only(&self) -> Result<bool> {
         let query = "SELECT 1 WHERE current_setting('transaction_read_only') = 'on'";
-        let rows = self.check_connection("ask whether the server is read-only", query);
+        let rows = self
+            .connections
+            .check_connection("ask whether the server is read-only", query);
         Ok(!rows.await?.is_empty())
     }
 
     /// The connection's current schema, unless the store was given a schema.
     async fn implied_schema(&self) -> Result<Option<String>> {
         const READING: &str = "read the connection's `search_path`";
-        if self.builder.is_schema_given {
+        if self.options.is_schema_given {
             return Ok(None);
         }
-        let rows = self.check_connection(READING, CURRENT_SCHEMA).await?;
+        let rows = self
+            .connections
+            .check_connection(READING, CURRENT_SCHEMA)
+            .await?;
         let current = rows.first().map_or(Ok(None), |row| row.try_get(0));
         current.map_err(|error| store_error(READING, error))
     }

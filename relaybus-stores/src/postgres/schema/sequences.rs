@@ -6,14 +6,14 @@
 use relaybus::{Error, Result};
 use sqlx::Row;
 
+use super::Schema;
 use crate::optional_steps::Goal;
 use crate::postgres::encoding::args::Binds;
 use crate::postgres::error::{sqlstate, store_error};
-use crate::postgres::inner::Inner;
 
 const CHECKING: &str = "compare the sequences with the stored rows";
 
-impl Inner {
+impl Schema {
     /// Advances each sequence that is behind the stored rows. If the role lacks the privilege, the error contains the
     /// `setval` statement for an operator to run. On a read-only connection, nothing is checked. Only a complete setup
     /// always scans the events.
@@ -22,7 +22,7 @@ impl Inner {
             Goal::Usable => &self.sql.lagging_sequences,
             Goal::Complete => &self.sql.all_lagging_sequences,
         };
-        let lagging = match self.fetch_with_retry(CHECKING, statement).await {
+        let lagging = match self.connections.fetch_with_retry(CHECKING, statement).await {
             // The check reads the tables, which a role that only publishes may not be allowed to do. Skip the check for
             // such a role, so that it can still start.
             Err(error) if lacks_a_privilege(&error) => return Ok(()),
@@ -36,6 +36,7 @@ impl Inner {
                 .bind("sequence", sequence.as_str())
                 .bind("highest", highest);
             match self
+                .connections
                 .fetch("advance a sequence", &self.sql.advance_sequence, binds)
                 .await
             {

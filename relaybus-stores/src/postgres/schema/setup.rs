@@ -9,7 +9,7 @@ use std::sync::Arc;
 use relaybus::{Error, Result};
 use sqlx::{AssertSqlSafe, Row};
 
-use super::{HISTORY, latest, required, schema_sql, without_default_grants};
+use super::{HISTORY, Schema, latest, required, schema_sql, without_default_grants};
 use crate::background::warn_while_slow;
 use crate::optional_steps::Goal;
 use crate::postgres::background::run_to_completion;
@@ -17,7 +17,6 @@ use crate::postgres::connection::pooled::Pooled;
 use crate::postgres::encoding::args::{Binds, key_hash};
 use crate::postgres::encoding::decode::each_row;
 use crate::postgres::error::store_error;
-use crate::postgres::inner::Inner;
 use crate::revision::{SchemaVersion, setting};
 
 /// The first of the two keys of the advisory lock under which tables are created. The second is a hash of the schema's
@@ -27,32 +26,32 @@ const SETUP_LOCK: i32 = 0x7262_7573;
 const ENCODINGS: [&str; 2] = ["UTF8", "SQL_ASCII"];
 const UPGRADE: &str = "call `setup`, run `relaybus setup` as their owner, or run the SQL of `upgrade_steps` or `schema_sql`";
 
-impl Inner {
+impl Schema {
     pub(crate) async fn setup(self: &Arc<Self>, goal: Goal) -> Result<()> {
-        let inner = Arc::clone(self);
+        let schema = Arc::clone(self);
         let ended = run_to_completion(async move {
-            let marker = inner.marker().await?;
-            if marker.is_none() && !inner.has_table("meta").await? {
-                inner.require_chosen_schema().await?;
+            let marker = schema.marker().await?;
+            if marker.is_none() && !schema.has_table("meta").await? {
+                schema.require_chosen_schema().await?;
             }
-            if marker.is_none() || !inner.has_history().await? {
+            if marker.is_none() || !schema.has_history().await? {
                 let warn = || async {
                     tracing::warn!(
                         "`setup` is still waiting to create the tables: look for another `setup` or a migration in `pg_stat_activity`"
                     );
                 };
-                warn_while_slow(Box::pin(inner.create_missing_tables()), warn).await?;
+                warn_while_slow(Box::pin(schema.create_missing_tables()), warn).await?;
             }
             let marker = match marker {
                 Some(marker) => marker,
-                None => inner.existing_marker().await?,
+                None => schema.existing_marker().await?,
             };
-            inner.upgrade(marker, goal).await?;
-            inner.advance_sequences(goal).await?;
-            inner.detect_objects(true).await?;
-            inner.check_tls().await?;
-            inner.check_exposure().await?;
-            inner.check_search_path().await
+            schema.upgrade(marker, goal).await?;
+            schema.advance_sequences(goal).await?;
+            schema.detect_objects(true).await?;
+            schema.connections.check_tls().await?;
+            schema.check_exposure().await?;
+            schema.check_search_path().await
         });
         let ended = ended.await;
         ended.ok_or_else(|| Error::store("the runtime shut down during `setup`", None))?
@@ -61,7 +60,7 @@ impl Inner {
     /// Begins a transaction and takes the advisory lock that excludes every other `setup` of this schema.
     pub(crate) async fn begin_setup(&self) -> Result<Pooled> {
         let failed = |error| store_error("set the store up", error);
-        let mut tx = self.internal("set the store up").await?;
+        let mut tx = self.connections.internal("set the store up").await?;
         let lock = crate::postgres::encoding::args::key_lock_id(key_hash(&self.names.schema));
         tx.begin(&format!(
             "SELECT pg_advisory_xact_lock({SETUP_LOCK}, {lock})"
@@ -77,14 +76,14 @@ impl Inner {
         // Existing tables are not created again: `IF NOT EXISTS` would lock them in an order that can
         // deadlock with publishers.
         let missing = if !self.has_own_tables(&mut tx).await? {
-            let builder = &self.builder;
+            let builder = &self.options;
             schema_sql(
                 &self.names,
                 builder.history,
                 &builder.revisions,
-                &builder.optional_steps(),
+                &builder.optional_steps,
             )
-        } else if self.builder.history {
+        } else if self.options.history {
             self.names.fill(&without_default_grants(HISTORY))
         } else {
             String::new()
@@ -96,7 +95,7 @@ impl Inner {
     /// Checks that the tables exist and that this code can use them.
     pub(crate) async fn verify(&self) -> Result<()> {
         let found = self.existing_marker().await?.revision;
-        let required = required(&self.builder.revisions);
+        let required = required(&self.options.revisions);
         if found < required {
             return Err(Error::configuration(format!(
                 "{} have schema revision {found}, and this program needs {required}: {UPGRADE}",
@@ -106,7 +105,7 @@ impl Inner {
         self.detect_objects(false).await?;
         self.require_queues()?;
         self.verify_timers().await?;
-        self.check_tls().await?;
+        self.connections.check_tls().await?;
         self.check_exposure().await?;
         self.check_search_path().await?;
         self.advance_sequences(Goal::Usable).await?;
@@ -147,13 +146,13 @@ impl Inner {
     /// deliveries to their queues even if it was built without `scheduling(true)`, as the CLI's store may be.
     pub(crate) async fn detect_queues(&self) -> Result<bool> {
         if !self.sql.has_queues() && self.has_table("rate_limits").await? {
-            self.sql.use_queues(&self.names, self.builder.history);
+            self.sql.use_queues(&self.names, self.options.history);
         }
         Ok(self.sql.has_queues())
     }
 
     pub(crate) fn require_queues(&self) -> Result<()> {
-        if !self.builder.scheduling || self.sql.has_queues() {
+        if !self.options.scheduling || self.sql.has_queues() {
             return Ok(());
         }
         Err(Error::configuration(format!(
@@ -174,7 +173,7 @@ impl Inner {
 
     /// Whether the store has `timers(true)` and their table does not exist.
     pub(crate) async fn lacks_timers(&self) -> Result<bool> {
-        Ok(self.builder.timers && !self.has_table("timers").await?)
+        Ok(self.options.timers && !self.has_table("timers").await?)
     }
 
     pub(crate) fn tables(&self) -> String {
@@ -214,7 +213,7 @@ impl Inner {
             return Ok(None);
         };
         let marker = SchemaVersion::new(version, setting(&settings, "revision"));
-        marker.require_reader(latest(&self.builder.revisions), &self.tables())?;
+        marker.require_reader(latest(&self.options.revisions), &self.tables())?;
         Ok(Some(marker))
     }
 
@@ -226,6 +225,7 @@ impl Inner {
     /// Reads all settings from the `meta` table. `what` names the caller's operation in the error's message.
     pub(crate) async fn settings_for(&self, what: &str) -> Result<Vec<(String, i64)>> {
         let rows = self
+            .connections
             .fetch(what, &self.sql.settings, Binds::default())
             .await?;
         // The SQLite store keeps these values as text.
@@ -238,13 +238,16 @@ impl Inner {
     }
 
     async fn has_history(&self) -> Result<bool> {
-        Ok(!self.builder.history || self.has_table("completed_deliveries").await?)
+        Ok(!self.options.history || self.has_table("completed_deliveries").await?)
     }
 
     pub(crate) async fn has_table(&self, suffix: &str) -> Result<bool> {
         const LOOKING: &str = "look for the tables";
         let binds = Binds::default().bind("table", self.names.table(suffix));
-        let rows = self.fetch(LOOKING, &self.sql.table_exists, binds).await?;
+        let rows = self
+            .connections
+            .fetch(LOOKING, &self.sql.table_exists, binds)
+            .await?;
         let Some(row) = rows.first() else {
             return Ok(false);
         };
@@ -267,7 +270,7 @@ impl Inner {
             "SELECT c.relname::text, array_to_string(ARRAY(SELECT a.attname FROM pg_attribute a WHERE a.attrelid = c.oid AND a.attnum > 0 AND NOT a.attisdropped ORDER BY a.attnum), ', ') \
              FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace WHERE n.nspname = $1 AND c.relkind IN ('r', 'p', 'v', 'f') AND starts_with(c.relname::text, $2)",
         )
-        .persistent(self.prepared())
+        .persistent(self.connections.prepared())
         .bind(&names.schema)
         .bind(&names.prefix);
         let rows = connection
@@ -287,7 +290,7 @@ impl Inner {
             let row = sqlx::query(AssertSqlSafe(
                 names.fill("SELECT value FROM {meta} WHERE name = 'version'"),
             ))
-            .persistent(self.prepared());
+            .persistent(self.connections.prepared());
             let row = connection
                 .run(|on| row.fetch_optional(on))
                 .await

@@ -32,7 +32,7 @@ use sqlx::postgres::PgConnection;
 use sqlx::{AssertSqlSafe, Connection, Executor};
 
 use super::{
-    SCHEDULING, Step, TIMERS, drop_concurrently, index_exists, latest, numbered, required,
+    SCHEDULING, Schema, Step, TIMERS, drop_concurrently, index_exists, latest, numbered, required,
 };
 use crate::background::{elapsed_since, instant, sleep, warn_while_slow};
 use crate::optional_steps::Goal;
@@ -40,8 +40,6 @@ use crate::postgres::connection::pooled::{BEGIN_INTERNAL, Pooled};
 use crate::postgres::connection::pooler::connect;
 use crate::postgres::encoding::args::{key_hash, key_lock_id};
 use crate::postgres::error::{sqlstate, store_error};
-use crate::postgres::inner::Inner;
-use crate::postgres::lease::session::PostgresSession;
 use crate::revision::{REVISION, SchemaVersion};
 
 const UPGRADING: &str = "upgrade the tables";
@@ -68,7 +66,7 @@ enum Stage {
     Indexes,
 }
 
-impl Inner {
+impl Schema {
     pub(crate) async fn upgrade(
         self: &Arc<Self>,
         recorded: SchemaVersion,
@@ -83,10 +81,10 @@ impl Inner {
             warn_while_slow(check, || self.warn_about_wait().boxed()).await?;
         }
         self.upgrade_to(Stage::Required).await?;
-        let (inner, missing) = (Arc::clone(self), self.index_names(&pending));
+        let (schema, missing) = (Arc::clone(self), self.index_names(&pending));
         let rest = async move {
-            inner.upgrade_to(Stage::Indexes).await?;
-            inner.backfill_error_ids().await
+            schema.upgrade_to(Stage::Indexes).await?;
+            schema.backfill_error_ids().await
         };
         match goal {
             Goal::Usable => self.optional_steps.start(&missing, Box::pin(rest)).await,
@@ -103,9 +101,9 @@ impl Inner {
     }
 
     async fn pending_from(&self, recorded: SchemaVersion, stage: Stage) -> Result<Vec<Step>> {
-        let revisions = &self.builder.revisions;
+        let revisions = &self.options.revisions;
         let (required, latest) = (required(revisions), latest(revisions));
-        let lacks_scheduling = self.builder.scheduling && !self.detect_queues().await?;
+        let lacks_scheduling = self.options.scheduling && !self.detect_queues().await?;
         let mut pending = Vec::<Step>::new();
         for (number, steps) in numbered(revisions) {
             if (recorded.revision + 1..=required).contains(&number) {
@@ -156,8 +154,8 @@ impl Inner {
 
     async fn try_lock(&self, class: i32) -> Result<Option<Pooled>> {
         let failed = |error| store_error(UPGRADING, error);
-        let mut tx = self.internal(UPGRADING).await?;
-        tx.begin(&self.liveness_settings("LOCAL"))
+        let mut tx = self.connections.internal(UPGRADING).await?;
+        tx.begin(&self.connections.liveness_settings("LOCAL"))
             .await
             .map_err(failed)?;
         let key = key_lock_id(key_hash(&self.names.table("")));
@@ -178,15 +176,19 @@ impl Inner {
     /// settings.
     async fn upgrade_connection(&self) -> Result<PgConnection> {
         let failed = |error| store_error(UPGRADING, error);
-        let mut connection = connect(&self.internal_pool.connect_options())
+        let mut connection = connect(&self.connections.internal_pool().connect_options())
             .await
             .map_err(failed)?;
-        if self.link.features().settings {
+        if self.connections.link().features().settings {
             let unlimited = "SELECT set_config(name, '0', false) FROM pg_settings \
                 WHERE name IN ('statement_timeout', 'lock_timeout', 'transaction_timeout')";
             // The server must end an index build whose process has stopped.
-            let settings = format!("{unlimited}{}", self.liveness_settings("SESSION"));
-            self.link
+            let settings = format!(
+                "{unlimited}{}",
+                self.connections.liveness_settings("SESSION")
+            );
+            self.connections
+                .link()
                 .watchdog
                 .run(connection.execute(AssertSqlSafe(settings)))
                 .await
@@ -201,7 +203,8 @@ impl Inner {
         for step in self.pending(stage).await? {
             let (began, mut backoff) = (instant(), POLL_INTERVAL);
             while let Err(error) = self
-                .link
+                .connections
+                .link()
                 .watchdog
                 .run(self.apply(&mut connection, step).boxed())
                 .await
@@ -285,20 +288,6 @@ impl Inner {
         Error::configuration(format!(
             "two deliveries have the same id, as after a restore without the sequences: stop the services, run `{repair}`, and run `relaybus setup` again"
         ))
-    }
-
-    /// Records which schema revision this release implements, for a session that has just opened, and removes the
-    /// records of sessions that have ended. Only release 0.11.0 reads the records. Without one, it warns about an older
-    /// worker and starts later, so an error is only logged.
-    pub(crate) async fn record_session_revision(&self, session: &mut PostgresSession) {
-        const RECORDING: &str = "record the session's schema revision";
-        let binds = session.binds().bind("revision", REVISION);
-        if let Err(error) = session
-            .query(RECORDING, &self.sql.record_session, binds)
-            .await
-        {
-            tracing::debug!(error = %Escaped(&error), "the session's schema revision was not recorded");
-        }
     }
 }
 

@@ -1,5 +1,5 @@
 //! Receives notifications on one connection, outside all pools, which also holds the process's liveness lock
-//! (`lease/liveness_lock`).
+//! (`wakeups/liveness_lock`).
 //!
 //! After losing that connection, the store first listens again and then wakes its dispatchers, so that events committed
 //! in between do not have to wait for a poll. The connection is tested whenever it has been silent for [`SILENCE_TIMEOUT`].
@@ -16,9 +16,9 @@ use sqlx::postgres::{PgConnectOptions, PgListener, PgPoolOptions};
 use sqlx::{ConnectOptions, Executor, Row};
 
 use super::Wakeups;
+use super::liveness_lock::lock_key;
 use crate::postgres::background::{AbortOnDrop, SERVER_TIMEOUT, lock, sleep, spawn, timeout};
 use crate::postgres::error::sqlstate;
-use crate::postgres::lease::liveness_lock::lock_key;
 use crate::waking::WakeTargets;
 
 /// How long the listening connection may be silent before it is tested.

@@ -23,6 +23,7 @@
 mod allowance;
 mod listen_url;
 mod listener;
+pub(super) mod liveness_lock;
 mod repeats;
 
 use std::hash::{BuildHasher as _, RandomState};
@@ -36,12 +37,11 @@ use tokio::sync::Notify;
 use self::allowance::Allowance;
 use self::listen_url::ListenUrl;
 pub(super) use self::listener::{start_listening, watch};
+use self::liveness_lock::LivenessLock;
 use self::repeats::Repeats;
 use super::background::{AbortOnDrop, SERVER_TIMEOUT, sleep, spawn, timeout};
 use super::connection::login::CurrentOptions;
 use super::connection::pooler::{ServerLink, adapt_options};
-use super::lease::liveness_lock::LivenessLock;
-use super::options::WakeUpMode;
 use crate::background::instant;
 use crate::postgres::background::lock;
 use crate::statements::Statement;
@@ -53,7 +53,7 @@ const NOTIFY_INTERVAL: Duration = Duration::from_millis(10);
 
 /// Wakes the dispatchers of this process, and exchanges notifications with other processes.
 pub(super) struct Wakeups {
-    pub(super) listeners: Listeners,
+    listeners: Listeners,
     link: Arc<ServerLink>,
     /// The state for sending notifications, or `None` with [`WakeUpMode::Poll`].
     remote: Option<Remote>,
@@ -62,7 +62,7 @@ pub(super) struct Wakeups {
     /// The task that owns the listening connection, which also holds this process's liveness lock.
     listen_task: Mutex<Option<AbortOnDrop>>,
     starting: tokio::sync::Mutex<()>,
-    pub(super) liveness_lock: LivenessLock,
+    liveness_lock: LivenessLock,
     /// The statement that takes the liveness lock.
     lock_key: Statement,
 }
@@ -130,6 +130,14 @@ impl Wakeups {
             liveness_lock: LivenessLock::default(),
             lock_key,
         }
+    }
+
+    pub(crate) fn listeners(&self) -> &Listeners {
+        &self.listeners
+    }
+
+    pub(crate) fn liveness_lock(&self) -> &LivenessLock {
+        &self.liveness_lock
     }
 
     /// Whether this process receives notifications from other processes.
@@ -303,4 +311,18 @@ impl Sending {
             sleep(NOTIFY_INTERVAL).await;
         }
     }
+}
+
+/// How a worker learns that another process has published events.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum WakeUpMode {
+    /// Publishers send `NOTIFY` and workers `LISTEN`. Notifications are coalesced. This is the default.
+    #[default]
+    Notify,
+    /// No notifications are sent or received, so a worker finds events from other processes at its next poll. Each
+    /// worker still keeps one connection open for its liveness lock.
+    ///
+    /// Use this mode behind a connection pooler in transaction mode if no process has a
+    /// [`listen_url`](PostgresStoreBuilder::listen_url) or a direct connection.
+    Poll,
 }

@@ -13,6 +13,8 @@
 //! rolled back to a savepoint. The transaction holds the write lock, so the result of looking up an id stays valid
 //! until the insert.
 
+pub(super) mod timers;
+
 use std::sync::Arc;
 
 use relaybus::event::{EventId, EventType};
@@ -24,8 +26,8 @@ use sqlx::sqlite::SqliteConnection;
 use super::connection::call::{Call, Outcome, first_row, run};
 use super::connection::fair_lock::Role;
 use super::connection::pool::is_open_on;
+use super::db::Db;
 use super::error::extended_code;
-use super::inner::Inner;
 use super::sql::{CallPosition, Sql};
 use crate::lent::is_store_transaction;
 use crate::rejections::{is_rejected_append, without_transaction};
@@ -90,7 +92,17 @@ fn calls_alone(sql: &Sql, batch: &AppendBatch) -> Vec<Call> {
     calls
 }
 
-impl Inner {
+/// Writes events and timers.
+#[derive(Debug)]
+pub(crate) struct Publisher {
+    db: Arc<Db>,
+}
+
+impl Publisher {
+    pub(crate) fn new(db: Arc<Db>) -> Self {
+        Self { db }
+    }
+
     /// Rejects a connection without an open transaction, because the events would commit on their own. The store's own
     /// transactions need no check, because the store installs a SQLite commit hook on their connections that rejects
     /// such a commit.
@@ -103,7 +115,7 @@ impl Inner {
             return Ok(());
         };
         let is_open = self.has_transaction(connection).await;
-        if is_open.map_err(|error| self.error(STORING, error))? {
+        if is_open.map_err(|error| self.db.connections.error(STORING, error))? {
             return Ok(());
         }
         Err(without_transaction(first))
@@ -120,7 +132,7 @@ impl Inner {
         }
         let is_open: bool = is_open_on(connection).await?;
         if is_open {
-            self.neighbours.announce();
+            self.db.connections.neighbours().announce();
         }
         Ok(is_open)
     }
@@ -134,7 +146,7 @@ impl Inner {
         if !needs_savepoint(batch) {
             return self.append_chunks(connection, batch).await;
         }
-        let sql = &self.sql.fixed;
+        let sql = &self.db.sql.fixed;
         self.run_in(connection, &sql.begin_batch).await?;
         let appended = self.append_chunks(connection, batch).await;
         let is_rejected = appended.as_ref().is_err_and(is_rejected_append);
@@ -149,7 +161,8 @@ impl Inner {
 
     async fn run_in(&self, connection: &mut SqliteConnection, statement: &Statement) -> Result<()> {
         let ran = run(connection, Call::new(statement, Binds::default())).await;
-        ran.map(drop).map_err(|error| self.error(STORING, error))
+        ran.map(drop)
+            .map_err(|error| self.db.connections.error(STORING, error))
     }
 
     async fn append_chunks(
@@ -160,14 +173,14 @@ impl Inner {
         let mut appended = Appended::default();
         let mut taken: Vec<usize> = Vec::new();
         for chunk in chunks(&batch.events) {
-            let call = call_of(&self.sql, &chunk, batch, CallPosition::Middle);
+            let call = call_of(&self.db.sql, &chunk, batch, CallPosition::Middle);
             let outcomes = run(connection, call).await;
             let outcomes = outcomes.map_err(|error| self.append_error(error))?;
             match self.read_outcomes(&chunk, &outcomes, &mut appended)? {
                 FollowUp::Nothing => {}
                 FollowUp::Alias => taken.push(appended.outcomes.len() - 1),
                 FollowUp::Handlers(event) => {
-                    let call = known_call(&self.sql, event, None, batch, CallPosition::Middle);
+                    let call = known_call(&self.db.sql, event, None, batch, CallPosition::Middle);
                     let added = run(connection, call).await;
                     added.map_err(|error| self.append_error(error))?;
                 }
@@ -185,8 +198,13 @@ impl Inner {
     /// single event is a duplicate whose missing deliveries need a second statement. The caller then uses
     /// [`Self::append_in`].
     pub(super) async fn append_at_once(&self, batch: &AppendBatch) -> Result<Option<Appended>> {
-        let calls = calls_alone(&self.sql, batch);
-        let results = self.writer.run(Role::Foreground, calls).await;
+        let calls = calls_alone(&self.db.sql, batch);
+        let results = self
+            .db
+            .connections
+            .writer()
+            .run(Role::Foreground, calls)
+            .await;
         let results = results.map_err(|error| self.append_error(error))?;
         let mut appended = Appended::default();
         for (chunk, outcomes) in chunks(&batch.events).zip(&results) {
@@ -207,7 +225,7 @@ impl Inner {
         if is_outdated {
             Error::subscriptions_changed(Vec::new())
         } else {
-            self.error(STORING, error)
+            self.db.connections.error(STORING, error)
         }
     }
 
@@ -231,16 +249,17 @@ impl Inner {
                 return Ok(FollowUp::Nothing);
             }
         };
-        let added = usize::try_from(self.column(row.try_get::<i64, _>(0))?).unwrap_or(0);
+        let added =
+            usize::try_from(self.db.connections.column(row.try_get::<i64, _>(0))?).unwrap_or(0);
         appended.outcomes.push(AppendOutcome::Known { added });
         let copy = StoredCopy::new(
-            self.column(row.try_get(1))?,
-            self.column(row.try_get(2))?,
-            self.column(row.try_get(3))?,
-            Timestamp::from_micros(self.column(row.try_get(4))?),
+            self.db.connections.column(row.try_get(1))?,
+            self.db.connections.column(row.try_get(2))?,
+            self.db.connections.column(row.try_get(3))?,
+            Timestamp::from_micros(self.db.connections.column(row.try_get(4))?),
         );
         Ok(
-            if self.column(row.try_get(5))? || event.needs_alias(&copy)? {
+            if self.db.connections.column(row.try_get(5))? || event.needs_alias(&copy)? {
                 FollowUp::Alias
             } else if added > 0 && event.alias.is_some() {
                 FollowUp::Handlers(event)

@@ -9,11 +9,11 @@ use std::sync::{Arc, OnceLock};
 use sqlx::sqlite::{SqliteConnectOptions, SqliteConnection, SqlitePoolOptions};
 use sqlx::{Connection, Row, SqlitePool};
 
+use super::ACQUIRE_TIMEOUT;
 use super::call::{Call, Outcome, first_row, run};
 use super::hooks::Hooks;
 use crate::sqlite::encoding::args::Binds;
 use crate::sqlite::error::is_generic_error;
-use crate::sqlite::options::ACQUIRE_TIMEOUT;
 use crate::statements::Statement;
 
 /// The size of each of the three read pools: for the store, for admin queries and for the application. Each session has
@@ -32,7 +32,7 @@ async fn state_of(
 
 /// Extracts the fingerprint of a connection's settings, which the query `connection_state` returns, from the results of
 /// a SQL script. No other statement of the script may return a row.
-pub(super) fn state_in(outcomes: &[Outcome]) -> Option<String> {
+pub(crate) fn state_in(outcomes: &[Outcome]) -> Option<String> {
     first_row(outcomes)?.try_get_unchecked(0).ok()
 }
 
@@ -47,7 +47,7 @@ pub(crate) fn application_readers(options: SqliteConnectOptions, state: &Stateme
 }
 
 /// Creates the pool for transactions, whose connections have the commit and rollback `hooks` installed.
-pub(super) fn transactions(
+pub(crate) fn transactions(
     options: SqliteConnectOptions,
     state: &Statement,
     first_state: Arc<OnceLock<String>>,

@@ -5,10 +5,10 @@ use std::sync::PoisonError;
 
 use relaybus::{Error, Result};
 
+use super::Connections;
 use super::files::identity;
-use crate::sqlite::inner::Inner;
 
-impl Inner {
+impl Connections {
     pub(crate) fn remember_file(&self) {
         *self.file.lock().unwrap_or_else(PoisonError::into_inner) = identity(&self.path);
     }

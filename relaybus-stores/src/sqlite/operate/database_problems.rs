@@ -6,9 +6,9 @@ use std::time::Duration;
 use relaybus::store::operate::{DatabaseProblem, Waiters};
 use relaybus::{Result, clock::Timestamp};
 
+use super::Operator;
 use crate::background::{elapsed_since, instant, sleep, spawn_blocking};
 use crate::sqlite::connection::neighbours;
-use crate::sqlite::inner::Inner;
 
 const MIB: u64 = 1024 * 1024;
 /// How long a transaction must hold the write lock to be reported. It is above one second, because a transactional
@@ -16,16 +16,16 @@ const MIB: u64 = 1024 * 1024;
 const LONG_LOCK: Duration = Duration::from_secs(2);
 const FIRST_INTERVAL: Duration = Duration::from_millis(20);
 
-pub(super) async fn list(store: &Inner, _now: Timestamp) -> Result<Vec<DatabaseProblem>> {
+pub(super) async fn list(store: &Operator, _now: Timestamp) -> Result<Vec<DatabaseProblem>> {
     Ok(Vec::from_iter(large_log(store).await?))
 }
 
 pub(super) async fn held_locks(
-    store: &Inner,
+    store: &Operator,
     _now: Timestamp,
 ) -> Result<Vec<(Waiters, DatabaseProblem)>> {
     let held = held_lock(store).await;
-    let held = held.map_err(|error| store.error("check the write lock", error))?;
+    let held = held.map_err(|error| store.db.connections.error("check the write lock", error))?;
     Ok(Vec::from_iter(
         held.map(|problem| (Waiters::Workers, problem)),
     ))
@@ -33,9 +33,9 @@ pub(super) async fn held_locks(
 
 /// Reports the process that holds the write lock, if no transaction commits for [`LONG_LOCK`]. Returns `None` as soon
 /// as the lock is free or a transaction commits.
-async fn held_lock(store: &Inner) -> sqlx::Result<Option<DatabaseProblem>> {
+async fn held_lock(store: &Operator) -> sqlx::Result<Option<DatabaseProblem>> {
     let writer = async || {
-        let path = Arc::clone(&store.path);
+        let path = Arc::clone(store.db.connections.path());
         spawn_blocking(move || neighbours::writer(&path))
             .await
             .ok()?
@@ -67,8 +67,8 @@ async fn held_lock(store: &Inner) -> sqlx::Result<Option<DatabaseProblem>> {
     Ok(None)
 }
 
-async fn large_log(store: &Inner) -> Result<Option<DatabaseProblem>> {
-    let (size, limit): (u64, u64) = (store.log_size(), store.builder.log_limit);
+async fn large_log(store: &Operator) -> Result<Option<DatabaseProblem>> {
+    let (size, limit): (u64, u64) = (store.db.schema.log_size(), store.db.options.log_limit);
     if size <= limit {
         return Ok(None);
     }
@@ -78,7 +78,12 @@ async fn large_log(store: &Inner) -> Result<Option<DatabaseProblem>> {
     let (_, frames, copied): (i64, i64, i64) = sqlx::query_as("PRAGMA wal_checkpoint(PASSIVE)")
         .fetch_one(&store.admin_pool)
         .await
-        .map_err(|error| store.error("check the write-ahead log", error))?;
+        .map_err(|error| {
+            store
+                .db
+                .connections
+                .error("check the write-ahead log", error)
+        })?;
     if copied == frames {
         return Ok(None);
     }

@@ -6,16 +6,16 @@ use relaybus::{Result, clock::Timestamp, registry::HandlerId};
 use sqlx::Row;
 use sqlx::sqlite::SqliteRow;
 
+use super::Operator;
 use crate::sqlite::encoding::args::{Binds, integer};
-use crate::sqlite::inner::Inner;
 
 pub(super) async fn groups(
-    store: &Inner,
+    store: &Operator,
     handler: Option<&HandlerId>,
     counted: u64,
     limit: usize,
 ) -> Result<Vec<DeadGroup>> {
-    let sql = &store.sql.operate;
+    let sql = &store.db.sql.operate;
     let binds = Binds::default()
         .with("most", integer(counted))
         .with("limit", integer(limit));
@@ -38,7 +38,11 @@ pub(super) async fn groups(
     store.fetch(statement, binds, group).await
 }
 
-pub(super) async fn count(store: &Inner, range: &DeadRange, counting: Counting) -> Result<Count> {
+pub(super) async fn count(
+    store: &Operator,
+    range: &DeadRange,
+    counting: Counting,
+) -> Result<Count> {
     let max = counting.limit();
     let binds = range_binds(range, i32::MIN).with("most", integer(max));
     let count = |row: &SqliteRow| {
@@ -49,7 +53,7 @@ pub(super) async fn count(store: &Inner, range: &DeadRange, counting: Counting) 
             Count::AtLeast(found)
         })
     };
-    let counts = store.fetch(&store.sql.operate.count_dead, binds, count);
+    let counts = store.fetch(&store.db.sql.operate.count_dead, binds, count);
     Ok(counts.await?.pop().unwrap_or_default())
 }
 

@@ -5,17 +5,17 @@ use relaybus::{Result, event::EventId};
 use sqlx::Row;
 use sqlx::sqlite::SqliteRow;
 
+use super::Operator;
 use super::cursor::{PageCursor, page_of, rows_for};
 use super::rows::stored_event;
 use crate::ids::uuid_bytes;
 use crate::sqlite::encoding::args::{Binds, encode_id, integer, json_array};
-use crate::sqlite::inner::Inner;
 
 /// The prefix of the pagination cursors of the newest-first event list. It lets the list reject another list's cursor.
 const NEWEST: &str = "e";
 
 pub(super) async fn events(
-    store: &Inner,
+    store: &Operator,
     search: EventSearch<'_>,
     limit: usize,
 ) -> Result<Page<StoredEvent>> {
@@ -27,12 +27,12 @@ pub(super) async fn events(
     Ok(Page { items, next: None })
 }
 
-async fn by_id(store: &Inner, ids: &[EventId], limit: usize) -> Result<Vec<StoredEvent>> {
+async fn by_id(store: &Operator, ids: &[EventId], limit: usize) -> Result<Vec<StoredEvent>> {
     let binds = Binds::default()
         .with("ids", id_list(ids.iter()))
         .with("limit", integer(limit));
     store
-        .fetch(&store.sql.operate.events_by_id, binds, stored_event)
+        .fetch(&store.db.sql.operate.events_by_id, binds, stored_event)
         .await
 }
 
@@ -41,8 +41,8 @@ pub(super) fn id_list<'a>(ids: impl Iterator<Item = &'a EventId>) -> String {
     json_array(ids.map(|id| format!("\"{}\"", hex::encode(encode_id(id.as_str())))))
 }
 
-async fn by_prefix(store: &Inner, prefix: &str, limit: usize) -> Result<Vec<StoredEvent>> {
-    let statement = &store.sql.operate.events_between;
+async fn by_prefix(store: &Operator, prefix: &str, limit: usize) -> Result<Vec<StoredEvent>> {
+    let statement = &store.db.sql.operate.events_between;
     let mut events = Vec::new();
     for (low, high, uuids) in ranges_of(prefix) {
         let binds = Binds::default()
@@ -77,7 +77,7 @@ fn ranges_of(prefix: &str) -> Vec<(Vec<u8>, Vec<u8>, bool)> {
     ranges
 }
 
-async fn newest(store: &Inner, after: Option<&str>, limit: usize) -> Result<Page<StoredEvent>> {
+async fn newest(store: &Operator, after: Option<&str>, limit: usize) -> Result<Page<StoredEvent>> {
     let before = PageCursor::read(NEWEST, after)?.map_or(i64::MAX, |after| after.seq);
     let binds = Binds::default()
         .with("seq", before)
@@ -89,6 +89,6 @@ async fn newest(store: &Inner, after: Option<&str>, limit: usize) -> Result<Page
         };
         Ok((stored_event(row)?, cursor))
     };
-    let rows = store.fetch(&store.sql.operate.events_newest, binds, read);
+    let rows = store.fetch(&store.db.sql.operate.events_newest, binds, read);
     Ok(page_of(NEWEST, rows.await?, limit))
 }

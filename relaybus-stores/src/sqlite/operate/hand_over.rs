@@ -9,9 +9,9 @@ use relaybus::registry::HandlerId;
 use sqlx::Row;
 use sqlx::sqlite::SqliteConnection;
 
+use super::Operator;
 use crate::sqlite::connection::call::{Call, changes, first_row, last_rows, run};
 use crate::sqlite::encoding::args::{Binds, integer};
-use crate::sqlite::inner::Inner;
 
 /// The position of the final `DELETE` in the SQL scripts that reassign followers and dead letters to another handler
 /// (`hand_over_followers` and `hand_over_dead`). Its row count is the number of reassigned deliveries.
@@ -21,7 +21,7 @@ const DELETE_DEAD: usize = 2;
 /// Reassigns up to `limit` deliveries from the handler `from` to `to`, and returns how many. Returns `None` and changes
 /// nothing while a session still runs `from`.
 pub(super) async fn hand_over(
-    store: &Inner,
+    store: &Operator,
     connection: &mut SqliteConnection,
     from: &HandlerId,
     to: &HandlerId,
@@ -32,7 +32,7 @@ pub(super) async fn hand_over(
     if from == to {
         return Ok(Some(0));
     }
-    let sql = &store.sql.operate;
+    let sql = &store.db.sql.operate;
     let of_handler = Binds::default().with("from", from.as_str());
     let sessions = Call::new(&sql.sessions_of_handler, of_handler);
     if first_row(&run(connection, sessions).await?).is_some() {
@@ -55,7 +55,7 @@ pub(super) async fn hand_over(
         let key: Option<&str> = row.try_get(0)?;
         headless.extend(key.map(|key| (from.as_str(), key)));
     }
-    for promotion in store.reorder_calls(&headless) {
+    for promotion in store.sessions.reorder_calls(&headless) {
         run(connection, promotion).await?;
     }
     let pending = heads + changes(&followers, DELETE_FOLLOWERS);

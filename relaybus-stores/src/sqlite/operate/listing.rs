@@ -17,13 +17,13 @@ use relaybus::{
 use sqlx::Row;
 use sqlx::sqlite::SqliteRow;
 
+use super::Operator;
 use crate::sqlite::connection::call::rows;
 use crate::sqlite::encoding::args::{Binds, decode_id, encode_id};
-use crate::sqlite::inner::Inner;
 use crate::sqlite::sql::statuses;
 use crate::statements::Statement;
 
-impl Inner {
+impl Operator {
     /// Builds the `list` statement for the status and the filters of `query`.
     fn list_of(&self, query: &DeliveryQuery) -> Statement {
         let [pending, processing, completed, dead, all] = statuses(match query.status {
@@ -39,7 +39,7 @@ impl Inner {
         let parts = [
             pending, processing, completed, dead, all, by_handler, by_key, by_type,
         ];
-        self.sql.variant("list", &parts)
+        self.db.sql.variant("list", &parts)
     }
 
     pub(crate) async fn list_deliveries(&self, query: &DeliveryQuery) -> Result<DeliveryPage> {
@@ -61,12 +61,16 @@ impl Inner {
         if let Some(event_type) = &query.event_type {
             binds.push("type", event_type.as_str());
         }
-        let outcomes = self.read(&self.list_of(query), binds).await?;
+        let outcomes = self
+            .db
+            .connections
+            .read(&self.list_of(query), binds)
+            .await?;
         let rows = rows(&outcomes);
         let mut page = DeliveryPage::default();
         let mut last = 0;
         for row in rows.iter().take(limit) {
-            let (position, record) = self.column(record(row))?;
+            let (position, record) = self.db.connections.column(record(row))?;
             last = position;
             page.deliveries.push(record);
         }
@@ -88,7 +92,11 @@ impl Inner {
             .with("after", after)
             .with("limit", i64::try_from(limit + 1).unwrap_or(i64::MAX))
             .with("type", event_type.map(|event_type| event_type.as_str()));
-        let events = self.read_all(&self.sql.fixed.events, binds, event).await?;
+        let events = self
+            .db
+            .connections
+            .read_all(&self.db.sql.fixed.events, binds, event)
+            .await?;
         Ok(EventPage::of(events, limit))
     }
 }

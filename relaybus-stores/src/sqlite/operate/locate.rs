@@ -11,34 +11,37 @@ use relaybus::{Result, event::EventId};
 use sqlx::Row;
 use sqlx::sqlite::SqliteRow;
 
+use super::Operator;
 use super::events::id_list;
 use super::rows::{delivery, stored_event};
 use crate::sqlite::connection::call::{last_rows, rows};
 use crate::sqlite::encoding::args::{Binds, encode_id, integer};
-use crate::sqlite::inner::Inner;
 
-pub(super) async fn locate(store: &Inner, event: &EventId) -> Result<Option<Located>> {
+pub(super) async fn locate(store: &Operator, event: &EventId) -> Result<Option<Located>> {
     let binds = Binds::default().with("id", encode_id(event.as_str()));
     let outcomes = store
-        .fetch_results(&store.sql.operate.locate_event, binds)
+        .fetch_results(&store.db.sql.operate.locate_event, binds)
         .await?;
     let Some(event) = rows(&outcomes).first() else {
         return Ok(None);
     };
     Ok(Some(Located {
-        event: store.column(stored_event(event))?,
-        deliveries: store.column(last_rows(&outcomes).iter().map(delivery).collect())?,
+        event: store.db.connections.column(stored_event(event))?,
+        deliveries: store
+            .db
+            .connections
+            .column(last_rows(&outcomes).iter().map(delivery).collect())?,
     }))
 }
 
-pub(super) async fn deliveries(store: &Inner, ids: &[DeliveryId]) -> Result<Vec<Delivery>> {
+pub(super) async fn deliveries(store: &Operator, ids: &[DeliveryId]) -> Result<Vec<Delivery>> {
     let binds = Binds::default().with("ids", id_list(ids.iter().map(DeliveryId::event_id)));
     store
-        .fetch(&store.sql.operate.locate_deliveries, binds, delivery)
+        .fetch(&store.db.sql.operate.locate_deliveries, binds, delivery)
         .await
 }
 
-pub(super) async fn chain(store: &Inner, of: &Delivery) -> Result<Option<Chain>> {
+pub(super) async fn chain(store: &Operator, of: &Delivery) -> Result<Option<Chain>> {
     let Some(key) = &of.key else {
         return Ok(None);
     };
@@ -54,6 +57,8 @@ pub(super) async fn chain(store: &Inner, of: &Delivery) -> Result<Option<Chain>>
             behind: Count::up_to(row.try_get("behind")?, COUNTED),
         })
     };
-    let mut chains = store.fetch(&store.sql.operate.chain, binds, read).await?;
+    let mut chains = store
+        .fetch(&store.db.sql.operate.chain, binds, read)
+        .await?;
     Ok(chains.pop())
 }

@@ -46,19 +46,26 @@ mod sessions;
 mod step;
 mod subscriptions;
 
+use std::sync::Arc;
+
 use relaybus::Result;
 use relaybus::store::operate::Answer;
+use sqlx::SqlitePool;
 
-use super::inner::Inner;
+use super::db::Db;
+use super::dispatch::Sessions;
 use super::options::DEFAULT_TABLE_PREFIX;
+use super::retention::Retention;
+use super::transaction::Transactions;
 use crate::admin_store::admin_store;
+use crate::sqlite::connection::pool;
 
 admin_store! {
-    for Inner;
-    description: Inner::describe;
+    for Operator;
+    description: Operator::describe;
     purge_slack: crate::sqlite::retention::purge::SLACK;
     lists_newest_first: true;
-    Inner::boxed {
+    Operator::boxed {
         queues: queues::queues,
         count_retries: queues::retries,
         page: page::page,
@@ -72,7 +79,7 @@ admin_store! {
         events: events::events,
         sessions: sessions::sessions,
         pauses: pauses::pauses,
-        rate_limits: Inner::list_rate_limits,
+        rate_limits: Operator::list_rate_limits,
         database_problems: database_problems::list,
         held_locks: database_problems::held_locks,
         records: step::records,
@@ -83,10 +90,46 @@ admin_store! {
     }
 }
 
-impl Inner {
+/// Runs admin queries and actions, and changes subscriptions.
+#[derive(Debug)]
+pub(crate) struct Operator {
+    db: Arc<Db>,
+    transactions: Arc<Transactions>,
+    retention: Arc<Retention>,
+    sessions: Arc<Sessions>,
+    /// A separate connection pool for admin queries, so that a slow admin query never delays a worker.
+    admin_pool: SqlitePool,
+}
+
+impl Operator {
+    pub(crate) fn new(
+        db: Arc<Db>,
+        transactions: Arc<Transactions>,
+        retention: Arc<Retention>,
+        sessions: Arc<Sessions>,
+    ) -> Self {
+        Self {
+            admin_pool: pool::readers(db.connections.reader_options().clone()),
+            db,
+            transactions,
+            retention,
+            sessions,
+        }
+    }
+
+    pub(crate) fn admin_pool(&self) -> &SqlitePool {
+        &self.admin_pool
+    }
+
     fn describe(&self) -> String {
-        let file = self.path.file_name().unwrap_or_default().display();
-        match self.sql.prefix() {
+        let file = self
+            .db
+            .connections
+            .path()
+            .file_name()
+            .unwrap_or_default()
+            .display();
+        match self.db.sql.prefix() {
             DEFAULT_TABLE_PREFIX => format!("SQLite, file {file}"),
             prefix => format!("SQLite, file {file}, prefix {prefix}"),
         }

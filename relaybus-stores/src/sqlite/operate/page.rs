@@ -5,14 +5,14 @@ use relaybus::{Result, registry::HandlerId};
 use sqlx::Row;
 use sqlx::sqlite::SqliteRow;
 
+use super::Operator;
 use super::cursor::{PageCursor, page_of, rows_for};
 use super::dead::range_binds;
 use super::rows::delivery;
 use crate::sqlite::encoding::args::{Binds, integer};
-use crate::sqlite::inner::Inner;
 
 pub(super) async fn page(
-    store: &Inner,
+    store: &Operator,
     listing: &Listing,
     after: Option<&str>,
     limit: usize,
@@ -29,7 +29,7 @@ pub(super) async fn page(
         Some(after) => (after.at, after.key.as_str(), after.seq),
         None => (i64::MIN, "", i64::MIN),
     };
-    let sql = &store.sql.operate;
+    let sql = &store.db.sql.operate;
     let of = |handler: &HandlerId| Binds::default().with("handler", handler.as_str());
     let (statement, binds) = match listing {
         Listing::Unfinished(handler) => (
@@ -49,13 +49,13 @@ pub(super) async fn page(
 /// Reads a page of dead letters with one query per error group. A single query for all groups would also have to scan
 /// the dead letters outside the time range.
 async fn page_by_error_group(
-    store: &Inner,
+    store: &Operator,
     list: &str,
     range: &DeadRange,
     after: Option<PageCursor>,
     limit: usize,
 ) -> Result<Page<Delivery>> {
-    let sql = &store.sql.operate;
+    let sql = &store.db.sql.operate;
     // Each error group normally adds at least one dead letter, so `limit` groups fill the page. Fetch two more groups.
     // One replaces the cursor's group, which the previous page may have exhausted. The other shows whether another page
     // follows.

@@ -19,18 +19,18 @@ use relaybus::store::operate::{Delivery, Page};
 use relaybus::{Result, clock::Timestamp, registry::HandlerId};
 use sqlx::sqlite::SqliteConnection;
 
+use super::Operator;
 use super::cursor::{PageCursor, page_of, rows_for};
 use super::page::with_cursor;
 use super::rows::dead_binds;
 use crate::sqlite::connection::call::{Call, run};
 use crate::sqlite::encoding::args::Binds;
-use crate::sqlite::inner::Inner;
 
 /// The prefix of the pagination cursors for parked dead letters. It lets this list reject another list's cursor.
 const LIST: &str = "p";
 
 pub(super) async fn page(
-    store: &Inner,
+    store: &Operator,
     handler: &HandlerId,
     after: Option<&str>,
     limit: usize,
@@ -40,14 +40,14 @@ pub(super) async fn page(
         .with("handler", handler.as_str())
         .with("seq", after.map_or(i64::MIN, |after| after.seq))
         .with("limit", rows_for(limit));
-    let rows = store.fetch(&store.sql.operate.page_parked, binds, with_cursor);
+    let rows = store.fetch(&store.db.sql.operate.page_parked, binds, with_cursor);
     Ok(page_of(LIST, rows.await?, limit))
 }
 
 /// Unblocks the keys that these dead letters park, before they are requeued or discarded. It deletes each one's marker,
 /// the never-due row that blocks the key, and makes the key's earliest pending delivery its head.
 pub(super) async fn release(
-    store: &Inner,
+    store: &Operator,
     connection: &mut SqliteConnection,
     mut letters: Vec<&Delivery>,
 ) -> sqlx::Result<()> {
@@ -56,12 +56,12 @@ pub(super) async fn release(
         return Ok(());
     }
     let binds = dead_binds(letters.iter().map(|letter| (*letter, Timestamp::EPOCH)));
-    run(connection, Call::new(&store.sql.operate.unpark, binds)).await?;
+    run(connection, Call::new(&store.db.sql.operate.unpark, binds)).await?;
     let keys: Vec<(&str, &str)> = letters
         .iter()
         .filter_map(|letter| Some((letter.id.handler().as_str(), letter.key.as_ref()?.as_str())))
         .collect();
-    for promotion in store.reorder_calls(&keys) {
+    for promotion in store.sessions.reorder_calls(&keys) {
         run(connection, promotion).await?;
     }
     Ok(())

@@ -5,11 +5,11 @@ use relaybus::{Result, clock::Timestamp, registry::HandlerId};
 use sqlx::Row;
 use sqlx::sqlite::SqliteRow;
 
+use super::Operator;
 use crate::sqlite::encoding::args::{Binds, integer};
-use crate::sqlite::inner::Inner;
 
 pub(super) async fn queues(
-    store: &Inner,
+    store: &Operator,
     counting: Counting,
     now: Timestamp,
 ) -> Result<Vec<Queue>> {
@@ -19,11 +19,11 @@ pub(super) async fn queues(
         .with("most", integer(max))
         .with("exact", counting == Counting::Exact);
     let read = |row: &SqliteRow| queue(row, max, now);
-    store.fetch(&store.sql.operate.queues, binds, read).await
+    store.fetch(&store.db.sql.operate.queues, binds, read).await
 }
 
 pub(super) async fn retries(
-    store: &Inner,
+    store: &Operator,
     handler: &HandlerId,
     after: Timestamp,
     counting: Counting,
@@ -41,12 +41,12 @@ pub(super) async fn retries(
             Count::AtLeast(retries)
         })
     };
-    let counts = store.fetch(&store.sql.operate.count_retries, binds, read);
+    let counts = store.fetch(&store.db.sql.operate.count_retries, binds, read);
     Ok(counts.await?.pop().unwrap_or_default())
 }
 
-pub(super) async fn completed(store: &Inner) -> Result<u64> {
-    let statement = &store.sql.operate.count_completed;
+pub(super) async fn completed(store: &Operator) -> Result<u64> {
+    let statement = &store.db.sql.operate.count_completed;
     let counts = store.fetch(statement, Binds::default(), |row| row.try_get(0));
     Ok(counts.await?.pop().unwrap_or(0))
 }

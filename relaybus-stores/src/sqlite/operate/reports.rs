@@ -7,10 +7,10 @@ use relaybus::{Result, clock::Timestamp};
 use sqlx::Row;
 use sqlx::sqlite::SqliteRow;
 
+use super::Operator;
 use crate::sqlite::encoding::args::{Binds, JsonText, integer, json_array};
-use crate::sqlite::inner::Inner;
 
-pub(super) async fn put(store: &Inner, reports: &[Report], existing: Existing) -> Result<()> {
+pub(super) async fn put(store: &Operator, reports: &[Report], existing: Existing) -> Result<()> {
     if reports.is_empty() {
         return Ok(());
     }
@@ -22,13 +22,17 @@ pub(super) async fn put(store: &Inner, reports: &[Report], existing: Existing) -
     let binds = Binds::default()
         .with("rows", json_array(reports.iter().map(row)))
         .with("replace", existing == Existing::Replace);
-    let statement = &store.sql.operate.put_reports;
-    store.write_one("write reports", statement, binds).await?;
+    let statement = &store.db.sql.operate.put_reports;
+    store
+        .db
+        .connections
+        .write_one("write reports", statement, binds)
+        .await?;
     Ok(())
 }
 
 pub(super) async fn list(
-    store: &Inner,
+    store: &Operator,
     kind: ReportKind,
     range: Range<Timestamp>,
     limit: usize,
@@ -42,18 +46,24 @@ pub(super) async fn list(
             body: row.try_get(2)?,
         })
     };
-    store.fetch(&store.sql.operate.reports, binds, report).await
+    store
+        .fetch(&store.db.sql.operate.reports, binds, report)
+        .await
 }
 
 pub(super) async fn delete(
-    store: &Inner,
+    store: &Operator,
     kind: ReportKind,
     range: Range<Timestamp>,
     name: Option<&str>,
 ) -> Result<()> {
     let binds = range_binds(kind, range).with("name", name);
-    let statement = &store.sql.operate.delete_reports;
-    store.write_one("delete reports", statement, binds).await?;
+    let statement = &store.db.sql.operate.delete_reports;
+    store
+        .db
+        .connections
+        .write_one("delete reports", statement, binds)
+        .await?;
     Ok(())
 }
 

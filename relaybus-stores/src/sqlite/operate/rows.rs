@@ -9,13 +9,13 @@ use relaybus::{Result, clock::Timestamp, observe::ErrorInfo, registry::HandlerId
 use sqlx::Row;
 use sqlx::sqlite::SqliteRow;
 
+use super::Operator;
 use super::listing::event;
 use crate::sqlite::connection::call::{Call, Outcome, rows, run};
 use crate::sqlite::encoding::args::{Binds, JsonText, decode_id, json_array};
-use crate::sqlite::inner::Inner;
 use crate::statements::Statement;
 
-impl Inner {
+impl Operator {
     /// Runs an admin query that consists of one statement, and decodes each row with `read`.
     pub(in crate::sqlite) async fn fetch<T>(
         &self,
@@ -24,7 +24,9 @@ impl Inner {
         read: impl Fn(&SqliteRow) -> sqlx::Result<T>,
     ) -> Result<Vec<T>> {
         let outcomes = self.fetch_results(statement, binds).await?;
-        self.column(rows(&outcomes).iter().map(read).collect())
+        self.db
+            .connections
+            .column(rows(&outcomes).iter().map(read).collect())
     }
 
     /// Runs an admin query, and returns the result of each of its statements.
@@ -33,11 +35,16 @@ impl Inner {
         statement: &Statement,
         binds: Binds,
     ) -> Result<Vec<Outcome>> {
-        self.recheck_file()?;
-        self.counters.reads.fetch_add(1, Ordering::Relaxed);
+        self.db.connections.recheck_file()?;
+        self.db
+            .connections
+            .counters()
+            .reads
+            .fetch_add(1, Ordering::Relaxed);
         let call = Call::new(statement, binds);
         let read = async { run(&mut *self.admin_pool.acquire().await?, call).await };
-        read.await.map_err(|error| self.error("read", error))
+        read.await
+            .map_err(|error| self.db.connections.error("read", error))
     }
 }
 

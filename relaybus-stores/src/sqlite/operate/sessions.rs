@@ -5,12 +5,12 @@ use relaybus::{Result, clock::Timestamp};
 use sqlx::Row;
 use sqlx::sqlite::SqliteRow;
 
+use super::Operator;
 use super::rows::{handlers, owner};
 use crate::sqlite::encoding::args::Binds;
-use crate::sqlite::inner::Inner;
 
 pub(super) async fn sessions(
-    store: &Inner,
+    store: &Operator,
     now: Timestamp,
     steady: Timestamp,
 ) -> Result<Vec<Session>> {
@@ -23,9 +23,9 @@ pub(super) async fn sessions(
         // only if its process is certainly dead. An expiry from another clock cannot be compared with this clock, so
         // such a session counts as ended unless its liveness lock is held.
         let has_ended = if row.try_get("same_clock")? {
-            store.liveness_locks.is_dead(name)
+            store.sessions.liveness_locks().is_dead(name)
         } else {
-            !store.liveness_locks.is_alive(name)
+            !store.sessions.liveness_locks().is_alive(name)
         };
         let left = if has_ended { left.min(-1) } else { left };
         Ok(Session {
@@ -35,6 +35,6 @@ pub(super) async fn sessions(
         })
     };
     store
-        .fetch(&store.sql.operate.sessions, binds, session)
+        .fetch(&store.db.sql.operate.sessions, binds, session)
         .await
 }

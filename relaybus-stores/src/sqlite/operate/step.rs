@@ -9,29 +9,33 @@ use sqlx::Row;
 use sqlx::sqlite::{SqliteConnection, SqliteRow};
 
 use super::hand_over::hand_over;
-use super::parked;
 use super::pauses::{pause_binds, target_binds};
 use super::rows::dead_binds;
+use super::{Operator, parked};
 use crate::sqlite::connection::call::{Call, changes, first_row, run};
 use crate::sqlite::encoding::args::{Binds, encode_id, integer, json_array};
-use crate::sqlite::inner::Inner;
 use crate::sqlite::retention::purge::Deletes;
 
-pub(super) async fn apply(store: &Inner, edits: Edits<'_>) -> Result<Record> {
-    store.recheck_file()?;
-    let (sql, step) = (&store.sql.operate, edits.step);
-    let failed = |error| store.error("apply an admin action", error);
+pub(super) async fn apply(store: &Operator, edits: Edits<'_>) -> Result<Record> {
+    store.db.connections.recheck_file()?;
+    let (sql, step) = (&store.db.sql.operate, edits.step);
+    let failed = |error| store.db.connections.error("apply an admin action", error);
     let mut deletes = Deletes::default();
     for &(edit, now) in &edits.list {
         match edit {
             // Two actions need work before the transaction begins. A purge selects its rows without the write lock. A
             // hand-over first finishes the takeover of the old handler's ended sessions, in separate transactions.
-            Edit::Purge(request) => deletes = store.deletes_of_step(step, request).await?,
-            Edit::HandOver(from, ..) => store.take_over_ended(from, now).await?,
+            Edit::Purge(request) => {
+                deletes = store.retention.deletes_of_step(step, request).await?
+            }
+            Edit::HandOver(from, ..) => store.sessions.take_over_ended(from, now).await?,
             _ => {}
         }
     }
-    let mut transaction = store.begin(&TransactionOptions::default()).await?;
+    let mut transaction = store
+        .transactions
+        .begin(&TransactionOptions::default())
+        .await?;
     let plan = Binds::default().with("plan", step.plan.as_str());
     let before = record_of(&mut transaction, Call::new(&sql.take_record, plan));
     let before = before.await.map_err(failed)?;
@@ -49,19 +53,19 @@ pub(super) async fn apply(store: &Inner, edits: Edits<'_>) -> Result<Record> {
     let after = record_of(&mut transaction, Call::new(&sql.record_step, binds));
     let after = after.await.map_err(failed)?;
     transaction.commit().await?;
-    store.advance_purge_cursor(&deletes);
-    store.watchers.wake();
+    store.retention.advance_purge_cursor(&deletes);
+    store.db.wakeups.watchers().wake();
     Ok(after)
 }
 
 /// Returns the number of affected rows, and whether work is left for another step.
 async fn change(
-    store: &Inner,
+    store: &Operator,
     connection: &mut SqliteConnection,
     edits: &Edits<'_>,
     deletes: &mut Deletes,
 ) -> sqlx::Result<(u64, bool)> {
-    let sql = &store.sql.operate;
+    let sql = &store.db.sql.operate;
     let (mut affected, mut has_more): (u64, bool) = (0, deletes.more);
     for &(edit, now) in &edits.list {
         // The SQL scripts that apply this edit, and the positions of the statements in each script whose changed rows
@@ -154,14 +158,16 @@ fn with_key(binds: Binds, delivery: &Delivery) -> Binds {
 }
 
 pub(super) async fn records(
-    store: &Inner,
+    store: &Operator,
     before: Option<u64>,
     limit: usize,
 ) -> Result<Vec<Record>> {
     let binds = Binds::default()
         .with("before", before.map_or(i64::MAX, integer))
         .with("limit", integer(limit));
-    store.fetch(&store.sql.operate.records, binds, record).await
+    store
+        .fetch(&store.db.sql.operate.records, binds, record)
+        .await
 }
 
 async fn record_of(connection: &mut SqliteConnection, call: Call) -> sqlx::Result<Record> {

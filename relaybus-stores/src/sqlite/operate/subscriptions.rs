@@ -13,13 +13,13 @@ use relaybus::{Result, clock::Timestamp, registry::HandlerId};
 use sqlx::Row;
 use sqlx::sqlite::SqliteRow;
 
+use super::Operator;
 use super::cursor::{PageCursor, page_of, rows_for};
 use super::rows::handlers;
 use super::step::apply;
 use crate::ids::decode_id;
 use crate::sqlite::connection::call::first_row;
 use crate::sqlite::encoding::args::{Binds, JsonText, integer, json_array};
-use crate::sqlite::inner::Inner;
 use crate::statements::Statement;
 
 const CHANGING: &str = "change the subscriptions";
@@ -31,39 +31,53 @@ const PREFIX: &str = "subscription ";
 const SCAN: &str = "s";
 const BACKWARDS: &str = "backwards";
 
-impl SubscriptionStore for Inner {
+impl SubscriptionStore for Operator {
     fn version(&self) -> Answer<'_, i64> {
         Box::pin(async {
             let found = self
-                .read(&self.sql.operate.subscriptions_version, Binds::default())
+                .db
+                .connections
+                .read(&self.db.sql.operate.subscriptions_version, Binds::default())
                 .await?;
-            self.column(first_row(&found).map_or(Ok(0), |row| row.try_get(0)))
+            self.db
+                .connections
+                .column(first_row(&found).map_or(Ok(0), |row| row.try_get(0)))
         })
     }
 
     fn subscriptions(&self) -> Answer<'_, Vec<Subscription>> {
-        let statement = &self.sql.operate.all_subscriptions;
-        Box::pin(self.read_all(statement, Binds::default(), subscription))
+        let statement = &self.db.sql.operate.all_subscriptions;
+        Box::pin(
+            self.db
+                .connections
+                .read_all(statement, Binds::default(), subscription),
+        )
     }
 
     fn add_subscriptions<'a>(&'a self, subscriptions: &'a [Subscription]) -> Answer<'a, ()> {
-        Box::pin(self.change_all(CHANGING, &self.sql.operate.add_subscriptions, subscriptions))
+        Box::pin(self.change_all(
+            CHANGING,
+            &self.db.sql.operate.add_subscriptions,
+            subscriptions,
+        ))
     }
 
     fn confirm_subscriptions<'a>(&'a self, subscriptions: &'a [Subscription]) -> Answer<'a, ()> {
-        let statement = &self.sql.operate.confirm_subscriptions;
+        let statement = &self.db.sql.operate.confirm_subscriptions;
         Box::pin(self.change_all(RENEWING, statement, subscriptions))
     }
 
     fn remove_subscriptions<'a>(&'a self, subscriptions: &'a [Subscription]) -> Answer<'a, ()> {
-        let statement = &self.sql.operate.remove_subscriptions;
+        let statement = &self.db.sql.operate.remove_subscriptions;
         Box::pin(self.change_all(CHANGING, statement, subscriptions))
     }
 
     fn advance_version(&self) -> Answer<'_, ()> {
         Box::pin(async {
-            let advance = &self.sql.operate.advance_version;
-            self.write_one(CHANGING, advance, Binds::default())
+            let advance = &self.db.sql.operate.advance_version;
+            self.db
+                .connections
+                .write_one(CHANGING, advance, Binds::default())
                 .await
                 .map(drop)
         })
@@ -74,8 +88,8 @@ impl SubscriptionStore for Inner {
     /// change the journal mode.
     fn prepare_handlers<'a>(&'a self, _handlers: &'a [HandlerId]) -> Answer<'a, ()> {
         Box::pin(async {
-            let opened = self.writer.open().await;
-            opened.map_err(|error| self.error("open a connection", error))
+            let opened = self.db.connections.writer().open().await;
+            opened.map_err(|error| self.db.connections.error("open a connection", error))
         })
     }
 
@@ -92,8 +106,12 @@ impl SubscriptionStore for Inner {
         Box::pin(async move {
             // No index has the events' times, so a scan of recent events begins with the newest.
             let (list, statement, first) = match since {
-                Some(_) => (BACKWARDS, &self.sql.operate.scan_events_backwards, i64::MAX),
-                None => (SCAN, &self.sql.operate.scan_events, i64::MIN),
+                Some(_) => (
+                    BACKWARDS,
+                    &self.db.sql.operate.scan_events_backwards,
+                    i64::MAX,
+                ),
+                None => (SCAN, &self.db.sql.operate.scan_events, i64::MIN),
             };
             let seq = PageCursor::read(list, after)?.map_or(first, |after| after.seq);
             let binds = Binds::default()
@@ -131,7 +149,7 @@ impl SubscriptionStore for Inner {
                 .with("limit", integer(limit))
                 .with("since", since.as_micros());
             let found = self
-                .fetch(&self.sql.operate.recent_events, binds, summary)
+                .fetch(&self.db.sql.operate.recent_events, binds, summary)
                 .await?;
             Ok(found.into_iter().flatten().collect())
         })
@@ -146,7 +164,7 @@ impl SubscriptionStore for Inner {
     }
 }
 
-impl Inner {
+impl Operator {
     async fn change_all(
         &self,
         operation: &'static str,
@@ -158,7 +176,11 @@ impl Inner {
             format!("[{},{}]", JsonText(&name), one.seen_at.as_micros())
         });
         let binds = Binds::default().with("rows", json_array(rows));
-        self.write_one(operation, statement, binds).await.map(drop)
+        self.db
+            .connections
+            .write_one(operation, statement, binds)
+            .await
+            .map(drop)
     }
 }
 

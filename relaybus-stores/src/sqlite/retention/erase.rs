@@ -15,16 +15,16 @@ use relaybus::store::operate::Page;
 use relaybus::store::{ERASED_HEADERS, ERASED_PAYLOAD, EraseRequest};
 use sqlx::Row;
 
+use super::Retention;
 use crate::sqlite::connection::call::{Call, changes, rows};
 use crate::sqlite::encoding::args::{Binds, decode_id, encode_id, integer, json_list};
-use crate::sqlite::inner::Inner;
 
 /// The number of events that `unerased_events` scans per page.
 const PAGE: usize = 2_000;
 /// The number of events that one transaction erases.
 const TRANSACTION: usize = 128;
 
-impl Inner {
+impl Retention {
     pub(crate) async fn erase_payloads(&self, request: &EraseRequest<'_>) -> Result<u64> {
         let ids: Vec<String> = request
             .events
@@ -35,21 +35,31 @@ impl Inner {
             .with("ids", json_list(ids.iter().map(String::as_str)))
             .with("headers", ERASED_HEADERS)
             .with("keeps_dead", request.keeps_dead);
-        let finished = self.read(&self.sql.fixed.finished_events, binds).await?;
+        let finished = self
+            .db
+            .connections
+            .read(&self.db.sql.fixed.finished_events, binds)
+            .await?;
         let mut erased: u64 = 0;
         for events in rows(&finished).chunks(TRANSACTION) {
             let mut calls: Vec<Call> = Vec::with_capacity(events.len());
             for row in events {
-                let (seq, handlers): (i64, String) =
-                    (self.column(row.try_get(0))?, self.column(row.try_get(1))?);
+                let (seq, handlers): (i64, String) = (
+                    self.db.connections.column(row.try_get(0))?,
+                    self.db.connections.column(row.try_get(1))?,
+                );
                 let binds = Binds::default()
                     .with("payload", ERASED_PAYLOAD)
                     .with("headers", ERASED_HEADERS)
                     .with("seq", seq)
                     .with("handlers", handlers);
-                calls.push(Call::new(&self.sql.fixed.erase_event, binds));
+                calls.push(Call::new(&self.db.sql.fixed.erase_event, binds));
             }
-            let results = self.write_together("erase payloads", calls).await?;
+            let results = self
+                .db
+                .connections
+                .write_together("erase payloads", calls)
+                .await?;
             erased += results
                 .iter()
                 .map(|outcomes| changes(outcomes, 0))
@@ -64,17 +74,27 @@ impl Inner {
             .with("headers", ERASED_HEADERS)
             .with("after", after)
             .with("limit", integer(PAGE));
-        let outcomes = self.read(&self.sql.fixed.unerased_events, binds).await?;
+        let outcomes = self
+            .db
+            .connections
+            .read(&self.db.sql.fixed.unerased_events, binds)
+            .await?;
         let mut items: Vec<EventId> = Vec::new();
         for row in rows(&outcomes) {
-            if !self.column::<bool>(row.try_get(2))? {
-                items.extend(decode_id(self.column(row.try_get(1))?).map(EventId::stored));
+            if !self.db.connections.column::<bool>(row.try_get(2))? {
+                items.extend(
+                    decode_id(self.db.connections.column(row.try_get(1))?).map(EventId::stored),
+                );
             }
         }
         let last = rows(&outcomes)
             .get(PAGE - 1)
             .map(|row| row.try_get::<i64, _>(0));
-        let next = self.column(last.transpose())?.map(|seq| seq.to_string());
+        let next = self
+            .db
+            .connections
+            .column(last.transpose())?
+            .map(|seq| seq.to_string());
         Ok(Page { items, next })
     }
 }

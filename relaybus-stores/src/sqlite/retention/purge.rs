@@ -26,9 +26,9 @@ use relaybus::{Result, clock::Timestamp};
 use sqlx::Row;
 use sqlx::sqlite::SqliteRow;
 
+use super::Retention;
 use crate::sqlite::connection::call::{Call, Outcome, changes};
 use crate::sqlite::encoding::args::{Binds, integer};
-use crate::sqlite::inner::Inner;
 
 /// Retention counts from an event's last completion. To save a write, the store does not record a completion that comes
 /// within `SLACK` after the event was stored. Without a record, the purge assumes that the event was completed `SLACK`
@@ -60,7 +60,7 @@ pub(crate) struct Deletes {
     is_recent: bool,
 }
 
-impl Inner {
+impl Retention {
     pub(crate) async fn purge(&self, request: &PurgeRequest) -> Result<Purged> {
         let mut purged = Purged::default();
         let limit = request.limit.min(MAX_ROWS);
@@ -134,7 +134,9 @@ impl Inner {
             .with("limit", integer(limit));
         let read = |row: &SqliteRow| Ok((row.try_get(0)?, row.try_get(1)?));
         let dead: Vec<(i64, String)> = self
-            .read_all(&self.sql.fixed.purge_old_dead, binds, read)
+            .db
+            .connections
+            .read_all(&self.db.sql.fixed.purge_old_dead, binds, read)
             .await?;
         let (mut calls, more) = (Vec::with_capacity(dead.len()), dead.len() >= limit);
         for (seq, handler) in dead {
@@ -142,7 +144,7 @@ impl Inner {
                 .with("seq", seq)
                 .with("handler", handler)
                 .with("before", before.as_micros());
-            calls.push(Call::new(&self.sql.fixed.purge_dead, binds));
+            calls.push(Call::new(&self.db.sql.fixed.purge_dead, binds));
         }
         Ok(Deletes {
             calls,
@@ -161,7 +163,9 @@ impl Inner {
         let read =
             |row: &SqliteRow| Ok((row.try_get(0)?, row.try_get(1)?, row.try_get_unchecked(2)?));
         let range: Vec<(i64, Option<String>, bool)> = self
-            .read_all(&self.sql.fixed.purge_candidates, binds, read)
+            .db
+            .connections
+            .read_all(&self.db.sql.fixed.purge_candidates, binds, read)
             .await?;
         let mut deletes: Deletes = Deletes {
             calls: Vec::new(),
@@ -176,7 +180,7 @@ impl Inner {
                 let binds = Binds::default().with("seq", seq).with("handlers", handlers);
                 deletes
                     .calls
-                    .push(Call::new(&self.sql.fixed.purge_event, binds));
+                    .push(Call::new(&self.db.sql.fixed.purge_event, binds));
             }
         }
         Ok(deletes)
@@ -186,9 +190,12 @@ impl Inner {
         let binds = Binds::default()
             .with("after", after)
             .with("before", before.as_micros());
-        let last = self.read_all(&self.sql.fixed.purge_skip_recent, binds, |row| {
-            row.try_get(0)
-        });
+        let last =
+            self.db
+                .connections
+                .read_all(&self.db.sql.fixed.purge_skip_recent, binds, |row| {
+                    row.try_get(0)
+                });
         Ok(last.await?.pop().unwrap_or(after))
     }
 
@@ -199,7 +206,7 @@ impl Inner {
         let mut calls = std::mem::take(&mut deletes.calls).into_iter().peekable();
         while calls.peek().is_some() {
             let some: Vec<Call> = calls.by_ref().take(ROWS_PER_TRANSACTION).collect();
-            results.extend(self.write_together("purge", some).await?);
+            results.extend(self.db.connections.write_together("purge", some).await?);
         }
         self.advance_purge_cursor(&deletes);
         Ok(results)

@@ -21,6 +21,7 @@ use relaybus::{Error, Result};
 use sqlx::sqlite::{SqliteConnectOptions, SqliteConnection};
 use sqlx::{ConnectOptions, Connection, Executor, Row};
 
+use super::Schema;
 use super::tables::{Missing, Objects, accept_additions, compare, expected, read_objects};
 use super::upgrade::{alter_tables, marker_of, upgrade_from};
 use crate::background::{elapsed_since, instant};
@@ -30,7 +31,6 @@ use crate::sqlite::connection::fair_lock::Role;
 use crate::sqlite::connection::files::{beside, identity, is_writable};
 use crate::sqlite::encoding::args::Binds;
 use crate::sqlite::error::{reject_nested_write, store_error};
-use crate::sqlite::inner::Inner;
 use crate::sqlite::options::SqliteStoreBuilder;
 use crate::sqlite::sql::Sql;
 
@@ -153,25 +153,25 @@ async fn read_file_info(
     })
 }
 
-impl Inner {
+impl Schema {
     pub(crate) async fn setup(&self) -> Result<()> {
-        reject_nested_write(&self.database)
-            .map_err(|error| self.error("create the tables", error))?;
-        check_file(&self.path, &self.sql, Missing::Allowed).await?;
-        let mut connection = open_for_setup(&self.builder, &self.path)
+        reject_nested_write(self.connections.database())
+            .map_err(|error| self.connections.error("create the tables", error))?;
+        check_file(self.connections.path(), &self.sql, Missing::Allowed).await?;
+        let mut connection = open_for_setup(&self.options, self.connections.path())
             .await
-            .map_err(|error| self.error("create", error))?;
+            .map_err(|error| self.connections.error("create", error))?;
         let created = self.create(&mut connection).await;
         let _ = connection.close().await;
-        created.map_err(|error| self.error("create the tables", error))?;
-        self.remember_file();
+        created.map_err(|error| self.connections.error("create the tables", error))?;
+        self.connections.remember_file();
         self.verify().await?;
         self.backfill().await
     }
 
     async fn create(&self, connection: &mut SqliteConnection) -> Result<(), sqlx::Error> {
         let began = instant();
-        let permit = self.gate.enter(Role::Foreground).await;
+        let permit = self.connections.gate().enter(Role::Foreground).await;
         // `PRAGMA application_id` marks a file as created by relaybus, so only a file without any tables gets it. It is
         // set in the same transaction that creates the store's tables.
         let mine = {
@@ -182,7 +182,9 @@ impl Inner {
         };
         // Take the write lock before reading the schema version, because another process may be upgrading the tables.
         let locked = connection.execute("BEGIN IMMEDIATE").await;
-        self.counters.write_took(elapsed_since(began), &locked);
+        self.connections
+            .counters()
+            .write_took(elapsed_since(began), &locked);
         locked?;
         let setup = &self.sql.setup;
         let mut texts = Vec::new();
@@ -212,28 +214,31 @@ impl Inner {
     /// Checks that the file has the store's tables and is writable. It takes no write lock, so that operators can
     /// inspect a file while another transaction holds that lock.
     pub(crate) async fn verify(&self) -> Result<()> {
-        if identity(&self.path).is_none() {
+        if identity(self.connections.path()).is_none() {
             return Err(Error::configuration(format!(
                 "`{}` does not exist: call `setup` first, or start a bus, which calls it",
-                self.path.display()
+                self.connections.path().display()
             )));
         }
-        check_file(&self.path, &self.sql, Missing::Rejected).await?;
-        if !is_writable(&self.path) {
+        check_file(self.connections.path(), &self.sql, Missing::Rejected).await?;
+        if !is_writable(self.connections.path()) {
             // Attempt a write to get SQLite's own error, which names the cause. SQLite rejects a write to a read-only
             // file without waiting for the write lock.
             let lock = &self.sql.fixed.write_lock;
-            self.write_one("write", lock, Binds::default()).await?;
+            self.connections
+                .write_one("write", lock, Binds::default())
+                .await?;
         }
-        self.remember_file();
+        self.connections.remember_file();
         Ok(())
     }
 }
 
-impl Inner {
+impl Schema {
     /// The size of the write-ahead log in bytes.
     pub(crate) fn log_size(&self) -> u64 {
-        std::fs::metadata(beside(&self.path, "-wal")).map_or(0, |metadata| metadata.len())
+        std::fs::metadata(beside(self.connections.path(), "-wal"))
+            .map_or(0, |metadata| metadata.len())
     }
 
     /// Truncates the write-ahead log if it is above its size limit. A long read transaction can let the log grow, and
@@ -243,12 +248,12 @@ impl Inner {
     /// truncating checkpoint follow, which briefly waits for current readers. Errors are ignored, because only disk
     /// space is at stake and the next sweep tries again.
     pub(crate) async fn keep_log_small(&self) {
-        if self.log_size() <= self.builder.log_limit {
+        if self.log_size() <= self.options.log_limit {
             return;
         }
         let options = self
-            .builder
-            .connection(&self.path, false)
+            .options
+            .connection(self.connections.path(), false)
             .busy_timeout(TRUNCATE_TIMEOUT);
         let Ok(mut connection) = options.connect().await else {
             return;
@@ -257,7 +262,7 @@ impl Inner {
             && let (Ok(in_log), Ok(done)) = (row.try_get::<i64, _>(1), row.try_get::<i64, _>(2))
             && in_log == done
         {
-            let permit = self.gate.enter(Role::Foreground).await;
+            let permit = self.connections.gate().enter(Role::Foreground).await;
             let _ = connection.execute("PRAGMA wal_checkpoint(TRUNCATE)").await;
             drop(permit);
         }

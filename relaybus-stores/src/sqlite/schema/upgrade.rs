@@ -12,11 +12,11 @@ use relaybus::store::operate::ErrorId;
 use sqlx::sqlite::SqliteConnection;
 use sqlx::{AssertSqlSafe, Executor, Row};
 
+use super::Schema;
 use crate::background::{elapsed_since, instant, sleep};
 use crate::revision::{SchemaVersion, setting};
 use crate::sqlite::connection::call::{Call, Outcome, rows, run};
 use crate::sqlite::encoding::args::{Binds, JsonText, json_array};
-use crate::sqlite::inner::Inner;
 use crate::sqlite::sql::Sql;
 use crate::statements::Statement;
 
@@ -67,10 +67,12 @@ pub(crate) async fn alter_tables(
     Ok(())
 }
 
-impl Inner {
+impl Schema {
     async fn settings(&self) -> Result<Vec<(String, i64)>> {
         let statement = &self.sql.setup.settings;
-        Ok(numbers(&self.read(statement, Binds::default()).await?))
+        Ok(numbers(
+            &self.connections.read(statement, Binds::default()).await?,
+        ))
     }
 
     /// Fills the columns that an upgrade has added, unless that is already done.
@@ -81,7 +83,9 @@ impl Inner {
         self.backfill_moved().await?;
         self.backfill_error_ids().await?;
         let end = &self.sql.setup.end_backfill;
-        self.write_one(UPGRADING, end, Binds::default()).await?;
+        self.connections
+            .write_one(UPGRADING, end, Binds::default())
+            .await?;
         Ok(())
     }
 
@@ -92,15 +96,21 @@ impl Inner {
                 .with("handler", handler.as_str())
                 .with("due_at", due_at)
                 .with("seq", seq);
-            let found = self.read(&self.sql.setup.old_deliveries, after).await?;
+            let found = self
+                .connections
+                .read(&self.sql.setup.old_deliveries, after)
+                .await?;
             if rows(&found).is_empty() {
                 return Ok(());
             }
             let mut delayed: Vec<String> = Vec::new();
             for row in rows(&found) {
-                handler = self.column(row.try_get(0))?;
-                (due_at, seq) = (self.column(row.try_get(1))?, self.column(row.try_get(2))?);
-                if self.column(row.try_get(3))? {
+                handler = self.connections.column(row.try_get(0))?;
+                (due_at, seq) = (
+                    self.connections.column(row.try_get(1))?,
+                    self.connections.column(row.try_get(2))?,
+                );
+                if self.connections.column(row.try_get(3))? {
                     delayed.push(format!("[{},{due_at},{seq}]", JsonText(&handler)));
                 }
             }
@@ -115,14 +125,21 @@ impl Inner {
             let after = Binds::default()
                 .with("seq", seq)
                 .with("handler", handler.as_str());
-            let found = self.read(&self.sql.setup.old_errors, after).await?;
+            let found = self
+                .connections
+                .read(&self.sql.setup.old_errors, after)
+                .await?;
             if rows(&found).is_empty() {
                 return Ok(());
             }
             let mut ids: Vec<String> = Vec::new();
             for row in rows(&found) {
-                (seq, handler) = (self.column(row.try_get(0))?, self.column(row.try_get(1))?);
-                let error = String::from_utf8_lossy(self.column(row.try_get_unchecked(2))?);
+                (seq, handler) = (
+                    self.connections.column(row.try_get(0))?,
+                    self.connections.column(row.try_get(1))?,
+                );
+                let error =
+                    String::from_utf8_lossy(self.connections.column(row.try_get_unchecked(2))?);
                 let ErrorId(id) = ErrorId::of(&HandlerId::stored(handler.clone()), &error);
                 ids.push(format!("[{seq},{},{id}]", JsonText(&handler)));
             }
@@ -137,7 +154,9 @@ impl Inner {
         if !rows.is_empty() {
             let began = instant();
             let binds = Binds::default().with("rows", json_array(rows.iter()));
-            self.write_one(UPGRADING, statement, binds).await?;
+            self.connections
+                .write_one(UPGRADING, statement, binds)
+                .await?;
             sleep(elapsed_since(began)).await;
         }
         Ok(())

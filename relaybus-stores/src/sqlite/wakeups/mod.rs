@@ -23,7 +23,9 @@ use notify::{EventKind, RecommendedWatcher, RecursiveMode, Watcher};
 use relaybus::store::{WakeUp, WatchGuard, Watchers};
 use tokio::sync::Notify;
 
-use self::foreign_commits::ForeignCommits;
+use self::foreign_commits::{ForeignCommits, OwnCommits};
+use super::connection::Connections;
+use super::sql::Sql;
 use crate::background::{AbortOnDrop, elapsed_since, instant, sleep, spawn, timeout};
 use crate::machine::IS_LINUX;
 
@@ -47,6 +49,48 @@ const FALLBACK_POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// Linux and simulates the worst case of other systems, where only polling finds other writers' commits.
 const DROPS_EVENTS: bool = cfg!(target_os = "linux") && !IS_LINUX;
 
+/// The dispatchers to wake, and the record of this store's own commits.
+#[derive(Debug)]
+pub(crate) struct Wakeups {
+    connections: Arc<Connections>,
+    watchers: Watchers,
+    own_commits: Arc<OwnCommits>,
+    can_watch: bool,
+}
+
+impl Wakeups {
+    pub(crate) fn new(connections: Arc<Connections>) -> Self {
+        Self {
+            watchers: Watchers::default(),
+            own_commits: Arc::default(),
+            can_watch: can_watch(connections.path()),
+            connections,
+        }
+    }
+
+    pub(crate) fn watchers(&self) -> &Watchers {
+        &self.watchers
+    }
+
+    pub(crate) fn own_commits(&self) -> &Arc<OwnCommits> {
+        &self.own_commits
+    }
+
+    pub(crate) fn can_watch(&self) -> bool {
+        self.can_watch
+    }
+
+    pub(crate) async fn watch(&self, sql: &Sql, wake: WakeUp) -> WatchGuard {
+        let detector = ForeignCommits::new(
+            self.connections.readers().clone(),
+            sql.fixed.commit_counters.clone(),
+            Arc::clone(&self.own_commits),
+        )
+        .await;
+        watch(&self.watchers, self.connections.path(), wake, detector)
+    }
+}
+
 /// Watches the database's directory for commits of other writers, until it is dropped.
 struct FolderWatch {
     _watcher: RecommendedWatcher,
@@ -54,19 +98,14 @@ struct FolderWatch {
 }
 
 /// Registers `wake` for this store's commits and, if the directory can be watched, for those of other writers.
-pub(super) fn watch(
-    watchers: &Watchers,
-    path: &Path,
-    wake: WakeUp,
-    detector: ForeignCommits,
-) -> WatchGuard {
+fn watch(watchers: &Watchers, path: &Path, wake: WakeUp, detector: ForeignCommits) -> WatchGuard {
     let folder = watch_folder(path, Arc::clone(&wake), detector);
     Box::new((watchers.add(wake), folder.map(Mutex::new)))
 }
 
 /// Whether the database's directory can be watched. This can fail, for example at the system's limit of inotify
 /// watches.
-pub(super) fn can_watch(path: &Path) -> bool {
+fn can_watch(path: &Path) -> bool {
     let ignore = |_: notify::Result<notify::Event>| {};
     let Some(folder) = path.parent() else {
         return false;

@@ -18,10 +18,10 @@ use mongodb::bson::{Bson, Document, RawDocumentBuf, doc};
 use relaybus::store::StoreTransaction;
 use relaybus::{Error, Result};
 
+use super::Schema;
 use crate::mongodb::connection::commands::{Commands, Query};
-use crate::mongodb::connection::transaction::Backoff;
 use crate::mongodb::error::{UNAUTHORIZED, can_retry_transaction, code_in, malformed};
-use crate::mongodb::inner::Inner;
+use crate::mongodb::transaction::Backoff;
 
 const UPGRADING: &str = "copy the events of the TypeScript package";
 /// `BATCH` is the maximum number of events that one transaction copies from the collections of the TypeScript
@@ -39,7 +39,7 @@ fn marker_id() -> Bson {
     doc! { "upgrade": "typescript" }.into()
 }
 
-impl Inner {
+impl Schema {
     pub(crate) async fn upgrade(&self) -> Result<()> {
         let mut backoff = Backoff::new(RETRY_TIMEOUT);
         while self.must_upgrade().await? {
@@ -63,7 +63,7 @@ impl Inner {
     }
 
     fn old(&self, name: &str) -> String {
-        format!("{}{name}", self.options.prefix)
+        format!("{}{name}", self.db.options.prefix)
     }
 
     async fn must_upgrade(&self) -> Result<bool> {
@@ -79,7 +79,7 @@ impl Inner {
             .iter()
             .filter_map(|index| index.as_document()?.get_document("key").ok())
             .any(|key| key.keys().eq(["eventId", "handler"]));
-        let mut commands = self.server.commands(UPGRADING);
+        let mut commands = self.db.connections.commands(UPGRADING);
         if indexes.is_empty() || self.marker(&mut commands).await?.contains_key("done") {
             return Ok(false);
         }
@@ -109,15 +109,19 @@ impl Inner {
 
     async fn marker(&self, commands: &mut Commands<'_>) -> Result<Document> {
         let mut found = commands
-            .by_ids(&self.server.keys, vec![marker_id()], doc! {})
+            .by_ids(self.db.connections.keys(), vec![marker_id()], doc! {})
             .await?;
         let document = found.pop().unwrap_or_default();
         document.try_into().map_err(malformed)
     }
 
     async fn copy_batch(&self) -> Result<()> {
-        let mut transaction = self.begin_internal(None).await?;
-        let mut commands = self.server.commands(UPGRADING).inside(&mut transaction);
+        let mut transaction = self.transactions.begin_internal(None).await?;
+        let mut commands = self
+            .db
+            .connections
+            .commands(UPGRADING)
+            .inside(&mut transaction);
         let mut marker = self.marker(&mut commands).await?;
         let events = commands
             .fetch(vec![self.next_events(&self.old("events"), &marker)])
@@ -130,7 +134,7 @@ impl Inner {
             .iter()
             .zip(marker.get_i64("copied").unwrap_or(0) + 1..)
         {
-            let (id, converted) = convert::documents(event, number, &self.options)?;
+            let (id, converted) = convert::documents(event, number, &self.db.options)?;
             for document in &converted {
                 documents.push(RawDocumentBuf::try_from(document).map_err(malformed)?);
             }
@@ -142,7 +146,7 @@ impl Inner {
         }
         let advance = doc! { "q": { "_id": marker_id() }, "u": marker, "upsert": true };
         commands
-            .write_all("update", &self.server.keys, vec![advance])
+            .write_all("update", self.db.connections.keys(), vec![advance])
             .await?;
         commands.insert(&documents).await?;
         Ok(transaction.commit().await?)

@@ -1,0 +1,112 @@
+//! Runs an admin query in a transaction with a timeout, on one of a few connections.
+//!
+//! Admin queries run only on the store's internal pool. Workers need that pool for their lookups, so admin queries may
+//! use at most half of its connections. The queries are not prepared, because the server would keep using a plan that
+//! it made while the tables were empty.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use relaybus::store::operate::Counting;
+use relaybus::{Error, Result};
+use sqlx::postgres::PgRow;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+
+use super::Connections;
+use crate::postgres::background::{SERVER_TIMEOUT, run_to_completion, timed_out, timeout};
+use crate::postgres::encoding::args::{Binds, query};
+use crate::postgres::encoding::decode::each_row;
+use crate::postgres::sql::BY_INDEXES;
+use crate::statements::Statement;
+
+/// The timeout of a query that reads one page or a bounded number of rows.
+pub(crate) const PAGE_TIMEOUT: Duration = Duration::from_secs(10);
+/// The timeout of a query that may read a whole table.
+pub(crate) const FULL_SCAN_TIMEOUT: Duration = Duration::from_secs(300);
+
+/// A statement of the admin API, with its bind parameters and its timeout.
+pub(crate) struct AdminQuery<'a> {
+    /// Describes the operation in error messages, such as "list pauses".
+    what: &'static str,
+    statement: &'a Statement,
+    binds: Binds,
+    limit: Duration,
+    /// Additional planner settings. They are applied after [`BY_INDEXES`], which allows only plain index scans, and so
+    /// override it.
+    settings: &'static str,
+}
+
+impl<'a> AdminQuery<'a> {
+    pub(crate) fn new(what: &'static str, statement: &'a Statement, binds: Binds) -> Self {
+        Self {
+            what,
+            statement,
+            binds,
+            limit: PAGE_TIMEOUT,
+            settings: "",
+        }
+    }
+
+    /// Lets the planner use a BRIN index, which only a bitmap scan can read.
+    pub(crate) fn with_bitmap_scan(self) -> Self {
+        let settings = "; SET LOCAL enable_bitmapscan = on";
+        Self { settings, ..self }
+    }
+
+    /// Chooses the timeout for `counting`: an exact count may read a whole table, so it gets the long one.
+    pub(crate) fn timeout_for(self, counting: Counting) -> Self {
+        let limit = match counting {
+            Counting::Bounded | Counting::Any => PAGE_TIMEOUT,
+            Counting::Exact => FULL_SCAN_TIMEOUT,
+        };
+        Self { limit, ..self }
+    }
+
+    /// Runs the query, and decodes each row of the result with `read`.
+    pub(crate) async fn fetch<T>(
+        self,
+        store: &Connections,
+        read: impl Fn(&PgRow) -> sqlx::Result<T>,
+    ) -> Result<Vec<T>> {
+        let what = self.what;
+        each_row(what, &self.rows(store).await?, read)
+    }
+
+    async fn rows(self, store: &Connections) -> Result<Vec<PgRow>> {
+        let permit = acquire_permit(&store.admin_query_permits, self.what).await?;
+        let (millis, settings) = (self.limit.as_millis(), self.settings);
+        let settings = format!("SET LOCAL statement_timeout = {millis}; {BY_INDEXES}{settings}");
+        let mut connection = store.internal(self.what).await?;
+        let query = query(self.statement, self.binds).persistent(false);
+        let client_timeout = self.limit + SERVER_TIMEOUT;
+        let ended = run_to_completion(async move {
+            // The task holds the permit for as long as the query runs, even if the caller has been cancelled.
+            let _permit = permit;
+            let running = async {
+                connection.begin(&settings).await?;
+                let rows = connection.run(|on| query.fetch_all(on)).await?;
+                connection.commit().await.map(|()| rows)
+            };
+            timeout(client_timeout, running)
+                .await
+                .unwrap_or_else(timed_out)
+        });
+        let result = ended.await.ok_or_else(|| store.failed(self.what, None))?;
+        result.map_err(|error| store.failed(self.what, Some(error)))
+    }
+}
+
+/// Acquires a permit from `permits`, the semaphore that limits concurrent admin calls. Fails with a retryable error if
+/// none becomes available within [`PAGE_TIMEOUT`].
+pub(crate) async fn acquire_permit(
+    permits: &Arc<Semaphore>,
+    what: &str,
+) -> Result<OwnedSemaphorePermit> {
+    match timeout(PAGE_TIMEOUT, Arc::clone(permits).acquire_owned()).await {
+        Some(Ok(permit)) => Ok(permit),
+        _ => Err(Error::store_retryable(
+            format!("could not {what}, because earlier admin calls are still running: try again"),
+            "all connections for admin calls are in use",
+        )),
+    }
+}

@@ -1,0 +1,164 @@
+//! Closes the store's connections: when its last bus stops, or when the application closes the pool that it has
+//! supplied.
+//!
+//! In the second case the bus may still be running, as at the end of a `#[sqlx::test]`. Its sessions stop claiming, and
+//! each one closes as soon as its handlers have returned and their results are stored. The other connections close with
+//! the last session, because one of them holds the liveness lock. `publish_detached` and admin queries still work
+//! afterwards, on new connections.
+
+use std::sync::atomic::Ordering;
+use std::sync::{Arc, OnceLock, Weak};
+use std::time::Duration;
+
+use relaybus::store::{SessionRequest, Share, Turn, TurnRequest};
+use relaybus::{Error, Result};
+
+use super::append::Publisher;
+use super::background::AbortOnDrop;
+use super::db::Db;
+use super::dispatch::Sessions;
+use super::dispatch::lease::session::PostgresSession;
+use super::operate::Operator;
+use crate::postgres::background::{SERVER_TIMEOUT, spawn, timeout};
+use crate::waking::WakeTargets;
+
+/// Sets up and closes the store.
+#[derive(Debug)]
+pub(crate) struct Lifecycle {
+    db: Arc<Db>,
+    publisher: Arc<Publisher>,
+    sessions: Arc<Sessions>,
+    operator: Arc<Operator>,
+    /// The task that waits for the application to close the pool that it has supplied, and then makes the dispatchers
+    /// end their sessions. Publishing without a transaction and admin queries still work afterwards. See
+    /// [`Self::watch_supplied_pool`].
+    pool_watch: OnceLock<AbortOnDrop>,
+    share: Share,
+}
+
+impl Lifecycle {
+    pub(crate) fn new(
+        db: Arc<Db>,
+        publisher: Arc<Publisher>,
+        sessions: Arc<Sessions>,
+        operator: Arc<Operator>,
+    ) -> Self {
+        Self {
+            db,
+            publisher,
+            sessions,
+            operator,
+            pool_watch: OnceLock::new(),
+            share: Share::default(),
+        }
+    }
+
+    pub(crate) fn share(&self) -> &Share {
+        &self.share
+    }
+
+    pub(crate) async fn open_session(&self, request: &SessionRequest) -> Result<PostgresSession> {
+        if self.is_supplied_pool_closed() {
+            self.close_if_unused().await;
+            return Err(Error::lifecycle(
+                "the pool that was passed to `with_pool` is closed: stop the bus before you close the pool",
+            ));
+        }
+        self.sessions.open_session(request).await
+    }
+
+    pub(crate) async fn close(&self) {
+        self.db.schema.cancel_optional_steps();
+        self.db.wakeups.close();
+        self.publisher.shared_connections().close().await;
+        if self.db.connections.owns_pool() {
+            self.db.connections.pool().close().await;
+        }
+        if let Some(spare) = self.operator.idle_admin_connection().take() {
+            spare.close().await;
+        }
+        self.db.connections.internal_pool().close().await;
+    }
+
+    pub(crate) fn force_close(&self) {
+        self.db.schema.cancel_optional_steps();
+        self.db.wakeups.close();
+        self.publisher.shared_connections().force_close();
+        // sqlx marks a pool as closed as soon as `close` is called. The returned future would wait for the connections
+        // that are in use, so drop it.
+        if self.db.connections.owns_pool() {
+            drop(self.db.connections.pool().close());
+        }
+        drop(self.db.connections.internal_pool().close());
+    }
+
+    /// If the application has supplied the pool, starts a task that waits for it to be closed. The task then wakes the
+    /// dispatchers, which end their sessions, and closes the store's own connections if no session is open.
+    pub(crate) fn watch_supplied_pool(self: &Arc<Self>) {
+        if self.db.connections.owns_pool() {
+            return;
+        }
+        let closed = self.db.connections.pool().close_event();
+        let lifecycle: Weak<Self> = Arc::downgrade(self);
+        let watch = async move {
+            closed.await;
+            if let Some(lifecycle) = lifecycle.upgrade() {
+                lifecycle
+                    .db
+                    .connections
+                    .link()
+                    .closes_on_release
+                    .store(true, Ordering::SeqCst);
+                lifecycle
+                    .db
+                    .wakeups
+                    .listeners()
+                    .wake(&WakeTargets::everything());
+                lifecycle.close_if_unused().await;
+            }
+        };
+        self.pool_watch.get_or_init(|| spawn(watch));
+    }
+
+    pub(crate) fn is_supplied_pool_closed(&self) -> bool {
+        !self.db.connections.owns_pool() && self.db.connections.pool().is_closed()
+    }
+
+    /// Runs a dispatch cycle after the application has closed its pool. It claims nothing, and ends the session once no
+    /// delivery is in flight.
+    pub(crate) async fn turn_while_closing(
+        &self,
+        session: &mut PostgresSession,
+        request: &TurnRequest<'_>,
+    ) -> Result<Turn> {
+        if session.in_flight.held.is_empty() && request.completed.is_empty() {
+            self.sessions.end_session(session, request.now).await?;
+            self.close_if_unused().await;
+            return Err(Error::SessionLost);
+        }
+        let mut request: TurnRequest<'_> = request.clone();
+        request.claim = None;
+        let turn = self.sessions.turn(session, &request).await;
+        let mut turn = self.sessions.unless_lost(session, turn)?;
+        if session.in_flight.held.is_empty() {
+            turn.look_again = Some(Duration::ZERO);
+        }
+        Ok(turn)
+    }
+
+    pub(crate) async fn close_if_unused(&self) {
+        if self.db.wakeups.liveness_lock().is_needed() {
+            return;
+        }
+        self.db.schema.cancel_optional_steps();
+        self.db.wakeups.close();
+        self.publisher.shared_connections().close_free().await;
+        if let Some(spare) = self.operator.idle_admin_connection().take() {
+            spare.close().await;
+        }
+        while let Some(connection) = self.db.connections.internal_pool().try_acquire() {
+            // A failure drops the connection, which closes it too.
+            drop(timeout(SERVER_TIMEOUT, connection.close()).await);
+        }
+    }
+}

@@ -1,0 +1,93 @@
+//! Writes, takes and lists timers. `relaybus::store::timers` has the contract.
+//!
+//! To *take* a timer is to delete it and return it, so that the bus can publish its event. SQLite's write lock
+//! serializes all writes and takes. Each write or take is a single statement, so it cannot be left half done if the
+//! caller drops the future and then commits.
+
+use relaybus::store::AppendBatch;
+use relaybus::store::timers::{StoredTimer, TimerFound, TimerQuery, TimerWrite};
+use relaybus::{Result, clock::Timestamp};
+use sqlx::Row;
+use sqlx::sqlite::{SqliteConnection, SqliteRow};
+
+use super::{MAX_EVENT_BYTES, Publisher};
+use crate::sqlite::connection::call::{Call, first_row, rows, run};
+use crate::sqlite::encoding::args::{Binds, integer, json_list};
+use crate::timer_errors::{WRITING, no_transaction, require_enabled};
+
+impl Publisher {
+    pub(crate) async fn put_timer(
+        &self,
+        connection: &mut SqliteConnection,
+        timer: &TimerWrite<'_>,
+    ) -> Result<TimerFound> {
+        require_enabled(self.db.options.timers, "sqlite")?;
+        AppendBatch::new(Vec::from_iter(timer.event.cloned()), timer.now)
+            .refuse_larger(MAX_EVENT_BYTES)?;
+        let failed = |error| self.db.connections.error(WRITING, error);
+        if !self.has_transaction(connection).await.map_err(failed)? {
+            return Err(no_transaction());
+        }
+        let binds = Binds::default()
+            .with("name", timer.name)
+            .with("due_at", timer.due_at.as_micros())
+            .with("now", timer.now.as_micros())
+            .with("body", timer.body)
+            .with(
+                "max_wait",
+                timer.max_wait.map(|wait| integer(wait.as_micros())),
+            );
+        let call = Call::new(&self.db.sql.timers.put_timer, binds);
+        let outcomes = run(connection, call).await.map_err(failed)?;
+        let row = first_row(&outcomes).ok_or(sqlx::Error::RowNotFound);
+        let found = row.and_then(|row| Ok((row.try_get(0)?, row.try_get(1)?)));
+        Ok(match self.db.connections.column(found)? {
+            (false, _) => TimerFound::Nothing,
+            (true, false) => TimerFound::Pending,
+            (true, true) => TimerFound::Overdue,
+        })
+    }
+
+    pub(crate) async fn take_timers(
+        &self,
+        connection: &mut SqliteConnection,
+        names: &[&str],
+        now: Timestamp,
+    ) -> Result<Vec<StoredTimer>> {
+        require_enabled(self.db.options.timers, "sqlite")?;
+        let binds = Binds::default()
+            .with("names", json_list(names.iter().copied()))
+            .with("now", now.as_micros());
+        let outcomes = run(
+            connection,
+            Call::new(&self.db.sql.timers.take_timers, binds),
+        )
+        .await;
+        let outcomes = outcomes.map_err(|error| self.db.connections.error("fire timers", error))?;
+        self.db
+            .connections
+            .column(rows(&outcomes).iter().map(stored_timer).collect())
+    }
+
+    pub(crate) async fn list_timers(&self, query: &TimerQuery) -> Result<Vec<StoredTimer>> {
+        require_enabled(self.db.options.timers, "sqlite")?;
+        let (after, name): (i64, &str) = match &query.after {
+            Some((due_at, name)) => (due_at.as_micros(), name),
+            None => (i64::MIN, ""),
+        };
+        let binds = Binds::default()
+            .with("after", after)
+            .with("name", name)
+            .with("due_by", query.due_by.as_micros())
+            .with("limit", integer(query.limit));
+        self.db
+            .connections
+            .read_all(&self.db.sql.timers.list_timers, binds, stored_timer)
+            .await
+    }
+}
+
+fn stored_timer(row: &SqliteRow) -> sqlx::Result<StoredTimer> {
+    let due_at = Timestamp::from_micros(row.try_get(1)?);
+    Ok(StoredTimer::new(row.try_get(0)?, due_at, row.try_get(2)?))
+}

@@ -1,0 +1,285 @@
+//! Records the result of an attempt: a retry, a dead letter, a release, or a completion inside a handler's transaction.
+//!
+//! Invariant: each write matches the delivery by its full primary key, its session and `claims`, and changes nothing if
+//! they differ. Ending a claim without completing the delivery raises `claims`, which invalidates the fencing token.
+//!
+//! If a write matches no row, a separate read determines which of the results `Settled::Gone` and `Settled::Lost` to
+//! report. The delivery can change between the write and that read. This is harmless, because both results tell the
+//! dispatcher that its claim has ended.
+//!
+//! Order: an earlier delivery of a key can arrive while the key's head is claimed, for example through a requeue. When
+//! that claim ends, the earlier delivery becomes the head.
+
+mod join;
+pub(crate) mod rate_limits;
+
+use relaybus::store::operate::{ErrorId, Failure};
+use relaybus::store::{Completed, Settled, Settlement, Verdict};
+use relaybus::{Error, Result, clock::Timestamp, observe::ErrorInfo, registry::HandlerId};
+
+use self::join::Joining;
+use super::Sessions;
+use super::claim::result::UnreadableRow;
+use super::claim::statement::bind_completions;
+use super::lease::session::SqliteSession;
+use crate::sqlite::connection::call::Call;
+use crate::sqlite::encoding::args::Binds;
+use crate::sqlite::sql::CallPosition;
+use crate::sqlite::transaction::SqliteTransaction;
+
+/// The maximum number of completions in one statement of a handler's transaction.
+const MAX_COMPLETIONS: usize = 64;
+
+/// The values that identify a claimed delivery's row in `ready`.
+struct SettledRow<'a> {
+    handler: &'a str,
+    due_at: i64,
+    seq: i64,
+    session: i64,
+    claims: i64,
+    key: Option<&'a str>,
+    /// Whether its handler's dead letters block their keys.
+    parks: bool,
+}
+
+impl SettledRow<'_> {
+    fn binds(&self) -> Binds {
+        Binds::default()
+            .with("handler", self.handler)
+            .with("due_at", self.due_at)
+            .with("seq", self.seq)
+            .with("session", self.session)
+            .with("claims", self.claims)
+    }
+}
+
+impl Sessions {
+    pub(crate) async fn settle(
+        &self,
+        session: &mut SqliteSession,
+        settlements: &[Settlement],
+        now: Timestamp,
+    ) -> Result<Vec<Settled>> {
+        if settlements.is_empty() {
+            return Ok(Vec::new());
+        }
+        self.add_rate_limits(settlements, now).await?;
+        self.join_earlier(session.id, settlements).await?;
+        let position = |index| CallPosition::of(index, settlements.len());
+        let calls = settlements.iter().enumerate();
+        let calls = calls
+            .map(|(index, settlement)| self.settle_call(session, settlement, now, position(index)))
+            .collect();
+        let results = self
+            .db
+            .connections
+            .write("record the outcome of deliveries", calls)
+            .await?;
+        let mut settled = Vec::with_capacity(settlements.len());
+        for (index, settlement) in settlements.iter().enumerate() {
+            // Find out whether the fencing token still matched: only then does the script's first write change a row.
+            // That write is the script's first statement, or its second if the script starts with `BEGIN`.
+            let outcome = results
+                .get(index)
+                .and_then(|outcomes| outcomes.get(usize::from(position(index).begins())));
+            let is_join = matches!(settlement.verdict, Verdict::Join { .. });
+            settled.push(
+                if is_join || outcome.is_some_and(|outcome| outcome.changes > 0) {
+                    Settled::Applied
+                } else {
+                    session.had_unmatched_write = true;
+                    self.gone_or_lost(&settlement.lease).await?
+                },
+            );
+            self.untrack(settlement.rest.iter().chain([&settlement.lease]));
+        }
+        // Only a release needs a wake-up. A retry is due later, and after a dead letter the same dispatcher claims the
+        // key's next delivery itself.
+        let is_release = |(settlement, settled): (&Settlement, &Settled)| {
+            settlement.verdict == Verdict::Release && *settled == Settled::Applied
+        };
+        if settlements.iter().zip(&settled).any(is_release) {
+            self.db.wakeups.watchers().wake();
+        }
+        Ok(settled)
+    }
+
+    fn settle_call(
+        &self,
+        session: &SqliteSession,
+        settlement: &Settlement,
+        now: Timestamp,
+        position: CallPosition,
+    ) -> Call {
+        let lease = &settlement.lease;
+        let row = SettledRow {
+            handler: lease.handler.as_str(),
+            due_at: lease.due_at.as_micros(),
+            seq: lease.position,
+            session: lease.token.epoch,
+            claims: lease.token.claims,
+            key: lease.key.as_ref().map(|key| key.as_str()),
+            parks: settlement.may_park && session.parks(lease.handler.as_str()),
+        };
+        match &settlement.verdict {
+            Verdict::Reschedule { due_at, error } => {
+                self.reschedule(&row, Some(*due_at), 1, Some(error), now, position)
+            }
+            Verdict::Postpone { due_at, error } => {
+                self.reschedule(&row, Some(*due_at), 0, Some(error), now, position)
+            }
+            Verdict::Release => self.reschedule(&row, None, 0, None, now, position),
+            Verdict::Join { key } => {
+                self.join_call(row.handler, Joining::of(lease, key.as_str()), position)
+            }
+            Verdict::Bury { error, charge } => {
+                self.dead_letter_call(&row, i64::from(*charge), error, now, position)
+            }
+        }
+    }
+
+    /// Builds the call that makes a delivery pending again. It becomes due at `due_at`, or immediately if that is
+    /// `None`. `charge` is the number of attempts to count, 0 or 1.
+    fn reschedule(
+        &self,
+        row: &SettledRow<'_>,
+        due_at: Option<Timestamp>,
+        charge: i64,
+        error: Option<&str>,
+        now: Timestamp,
+        position: CallPosition,
+    ) -> Call {
+        let binds = row
+            .binds()
+            .with("free_at", due_at.map(Timestamp::as_micros))
+            .with("charge", charge)
+            .with("error", error)
+            .with("failure", error.map(|error| Failure::line(now, error)))
+            .with("now", now.as_micros());
+        self.settlement_call("reschedule", row, binds, position)
+    }
+
+    fn dead_letter_call(
+        &self,
+        row: &SettledRow<'_>,
+        charge: i64,
+        error: &str,
+        now: Timestamp,
+        position: CallPosition,
+    ) -> Call {
+        let error_id = ErrorId::of(&HandlerId::stored(row.handler.to_owned()), error);
+        let binds = row
+            .binds()
+            .with("charge", charge)
+            .with("error", error)
+            .with("error_id", error_id.0)
+            .with("failure", Failure::line(now, error))
+            .with("now", now.as_micros());
+        self.settlement_call("bury", row, binds, position)
+    }
+
+    /// Builds the SQL script that ends a claim, from the template named `text`: `reschedule` makes the delivery pending
+    /// again, and `bury` dead-letters it. If the delivery has a key, the script also makes the key's earliest pending
+    /// delivery its head.
+    fn settlement_call(
+        &self,
+        text: &'static str,
+        row: &SettledRow<'_>,
+        mut binds: Binds,
+        position: CallPosition,
+    ) -> Call {
+        if let Some(key) = row.key {
+            binds.push("keys.handler", row.handler);
+            binds.push("keys.key", key);
+        }
+        let [begin, commit] = position.parts();
+        let keys = ("keys", usize::from(row.key.is_some()));
+        let parks = ("parks", usize::from(row.parks && row.key.is_some()));
+        let statement = self.db.sql.variant(text, &[begin, keys, parks, commit]);
+        Call::new(&statement, binds)
+    }
+
+    /// Dead-letters deliveries whose stored event cannot be decoded. No attempt is counted, because no handler ran.
+    pub(super) async fn dead_letter_unreadable(
+        &self,
+        session: &SqliteSession,
+        unreadable: &[UnreadableRow],
+        now: Timestamp,
+    ) -> Result<()> {
+        let calls = unreadable.iter().enumerate().map(|(index, delivery)| {
+            let invalid = Error::InvalidEnvelope {
+                reason: delivery.reason.to_owned(),
+            };
+            let message = format!("the stored event cannot be read: {}", delivery.reason);
+            let error = ErrorInfo {
+                message,
+                ..ErrorInfo::of(&invalid)
+            };
+            let row = SettledRow {
+                handler: &delivery.handler,
+                due_at: delivery.due_at,
+                seq: delivery.position,
+                session: session.id,
+                parks: session.parks(&delivery.handler),
+                claims: delivery.claims,
+                key: delivery.key.as_deref(),
+            };
+            let position = CallPosition::of(index, unreadable.len());
+            self.dead_letter_call(&row, 0, &error.to_json(), now, position)
+        });
+        self.db
+            .connections
+            .write("dead-letter deliveries", calls.collect())
+            .await?;
+        Ok(())
+    }
+
+    pub(crate) async fn complete_in(
+        &self,
+        transaction: &mut SqliteTransaction,
+        completed: &Completed,
+        now: Timestamp,
+    ) -> Result<Settled> {
+        let all = std::slice::from_ref(completed);
+        if self.complete_all_in(transaction, all, now).await? {
+            return Ok(Settled::Applied);
+        }
+        // The completion matched no row, so look up why on a read connection, which sees the committed state. The row
+        // cannot change meanwhile, because the caller holds the write lock until it rolls back.
+        self.gone_or_lost(&completed.lease).await
+    }
+
+    pub(crate) async fn complete_all_in(
+        &self,
+        transaction: &mut SqliteTransaction,
+        mut completed: &[Completed],
+        now: Timestamp,
+    ) -> Result<bool> {
+        while let Some(first) = completed.first() {
+            // Each number of completions needs its own prepared statement. To keep those statements few, send the
+            // completions in groups whose sizes are powers of two.
+            let count = 1 << completed.len().min(MAX_COMPLETIONS).ilog2();
+            let binds = self.completion_binds(first, &completed[..count], now);
+            let statement = self.db.sql.variant("complete_in", &[("done", count)]);
+            if !transaction.complete(Call::new(&statement, binds)).await? {
+                return Ok(false);
+            }
+            completed = &completed[count..];
+        }
+        Ok(true)
+    }
+
+    /// The call that completes one delivery and commits its handler's transaction.
+    pub(crate) fn completion_with_commit(&self, completed: &Completed, now: Timestamp) -> Call {
+        let binds: Binds = self.completion_binds(completed, std::slice::from_ref(completed), now);
+        Call::new(&self.db.sql.fixed.complete_and_commit, binds)
+    }
+
+    fn completion_binds(&self, first: &Completed, all: &[Completed], now: Timestamp) -> Binds {
+        let mut binds: Binds = Binds::default();
+        bind_completions(self, &mut binds, all, now);
+        binds
+            .with("session", first.lease.token.epoch)
+            .with("now", now.as_micros())
+    }
+}
