@@ -1,13 +1,19 @@
 //! Reads published events back from the store.
 
-use relaybus::store::EventQuery;
+use std::collections::HashMap;
+
+use relaybus::clock::Timestamp;
+use relaybus::event::EventId;
+use relaybus::store::operate::EventSearch;
+use relaybus::store::{EventQuery, MAX_PAGE};
 use relaybus::{Envelope, Event, RelayBus, store::EventStore};
 
-/// Returns the events of type `E` that were published and committed, in order. Use it to test code that publishes
+/// Returns the events of type `E` that were published and committed, in the order in which they were stored. Use it to test code that publishes
 /// events, such as an HTTP endpoint, without registering a handler.
 ///
 /// The function queries the store, so it works with every store and never returns events that were rolled back. The
-/// result includes events that have already been handled.
+/// result includes events that have already been handled. PostgreSQL orders events by the time of storing, and by id
+/// within the same microsecond.
 ///
 /// ```
 /// use relaybus::{Event, MemoryStore, RelayBus};
@@ -59,7 +65,39 @@ pub async fn published<E: Event>(bus: &RelayBus<impl EventStore>) -> Vec<Envelop
         }
         match page.next {
             Some(next) => query = query.after(next),
-            None => return all,
+            None => break,
         }
     }
+    let order = stored_order(bus.store()).await;
+    let order =
+        order.unwrap_or_else(|error| panic!("could not read the published events: {error}"));
+    all.sort_by_key(|event| order.get(&event.id).copied());
+    all
+}
+
+/// The place of each event in the order of storing.
+async fn stored_order(store: &impl EventStore) -> relaybus::Result<HashMap<EventId, usize>> {
+    let Some(store) = store.operate() else {
+        return Ok(HashMap::new());
+    };
+    let (mut events, mut after): (Vec<(Timestamp, EventId)>, Option<String>) = (Vec::new(), None);
+    loop {
+        let page = store
+            .events(EventSearch::Newest(after.as_deref()), MAX_PAGE)
+            .await?;
+        events.extend(
+            page.items
+                .into_iter()
+                .map(|one| (one.stored_at, one.envelope.id)),
+        );
+        after = page.next;
+        if after.is_none() {
+            break;
+        }
+    }
+    events.reverse();
+    if !store.lists_newest_first() {
+        events.sort_by_key(|(stored_at, _)| *stored_at);
+    }
+    Ok(events.into_iter().map(|(_, id)| id).zip(0..).collect())
 }

@@ -30,7 +30,7 @@ impl RawPayload {
     ///
     /// # Errors
     /// Returns `RELAYBUS_INVALID_ENVELOPE` if the text is not valid JSON, or if it contains a NUL character or a lone
-    /// surrogate, which some stores cannot hold.
+    /// surrogate, which some stores cannot hold, or if it is nested more than 127 levels deep.
     pub fn new(text: impl Into<Arc<str>>) -> Result<Self> {
         let text = text.into();
         serde_json::from_str::<serde::de::IgnoredAny>(&text).map_err(|error| {
@@ -229,10 +229,16 @@ fn without_value(text: &str) -> String {
 }
 
 /// Rejects JSON text that contains a NUL (`\u0000`) or a lone surrogate escape. Some stores cannot hold these, and
-/// applying one rule everywhere means that an accepted payload can move to any store.
+/// applying one rule everywhere means that an accepted payload can move to any store. Also rejects JSON that is too
+/// deep to decode.
 pub(crate) fn check_storable(json: &str) -> std::result::Result<(), &'static str> {
     if json.contains('\0') {
         return Err("its text has a NUL character: strip or encode it");
+    }
+    if is_too_deep(json) {
+        return Err(
+            "it is nested more than 127 levels deep, so no handler could decode it: flatten it",
+        );
     }
     if !json.contains("\\u") {
         return Ok(());
@@ -275,6 +281,35 @@ pub(crate) fn check_storable(json: &str) -> std::result::Result<(), &'static str
     }
 }
 
+/// The longest correlation id, causation id or received source, in bytes.
+pub(crate) const MAX_RELATED_ID_BYTES: usize = 1024;
+/// The deepest nesting of arrays and objects that `serde_json` decodes.
+const MAX_DEPTH: usize = 127;
+
+fn is_too_deep(json: &str) -> bool {
+    // Counting is several times faster than the scan below.
+    if json
+        .bytes()
+        .filter(|byte| matches!(byte, b'[' | b'{'))
+        .count()
+        <= MAX_DEPTH
+    {
+        return false;
+    }
+    let (mut depth, mut is_text, mut is_escaped) = (0_usize, false, false);
+    json.bytes().any(|byte| {
+        match byte {
+            _ if is_escaped => is_escaped = false,
+            b'\\' => is_escaped = is_text,
+            b'"' => is_text = !is_text,
+            b'[' | b'{' if !is_text => depth += 1,
+            b']' | b'}' if !is_text => depth = depth.saturating_sub(1),
+            _ => {}
+        }
+        depth > MAX_DEPTH
+    })
+}
+
 const LONE_SURROGATE: &str = "its text has a lone surrogate escape: write whole characters";
 
 #[cfg(test)]
@@ -307,6 +342,17 @@ mod tests {
             ("missing field `order_id`", "missing field `order_id`"),
         ] {
             assert_eq!(without_value(text), told);
+        }
+    }
+
+    #[test]
+    fn only_brackets_outside_of_strings_count_as_nesting() {
+        let flat = format!("[{}\"\\\"[{{\"]", "[],{},\"[\\\\\",".repeat(5_000));
+        assert_eq!(check_storable(&flat), Ok(()));
+        for depth in [127, 128, 100_000] {
+            let json = "[".repeat(depth) + &"]".repeat(depth);
+            let decodes = serde_json::from_str::<serde_json::Value>(&json).is_ok();
+            assert_eq!(check_storable(&json).is_ok(), decodes, "{depth}");
         }
     }
 

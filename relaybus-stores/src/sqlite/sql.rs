@@ -36,6 +36,7 @@ statements! {
     Fixed {
         begin;
         begin_batch;
+        is_id_stored;
         begin_with_version;
         bring_forward;
         checked_commit;

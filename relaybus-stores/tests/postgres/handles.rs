@@ -1,7 +1,7 @@
 //! Publishing through the application's sqlx connections and transactions. Other clients are tested in `tests/clients`.
 
+use relaybus::store::EventStore;
 use relaybus::store::HandleOf;
-use relaybus::{event::RawPayload, store::EventStore};
 use relaybus_stores::PostgresStore;
 use sqlx::Connection;
 
@@ -172,35 +172,5 @@ async fn a_rejected_event_leaves_the_transaction_usable() {
         .unwrap();
     tx.commit().await.unwrap();
     assert_eq!(drained(&store).await, ["good"]);
-    store.close().await.unwrap();
-}
-
-/// The store rejects JSON that is too deep for the server before it sends a statement. JSON within the limit is
-/// delivered.
-#[tokio::test]
-async fn a_payload_nested_too_deep_leaves_the_transaction_usable() {
-    let schema = Schema::new();
-    let store = store(&schema).await;
-    let mut connection = connect().await;
-    let mut tx = Connection::begin(&mut connection).await.unwrap();
-    let nested =
-        |depth: usize| RawPayload::stored(format!("{}{}", "[".repeat(depth), "]".repeat(depth)));
-    for (id, depth) in [("deep", 4_096), ("deeper", 4_097), ("deepest", 100_000)] {
-        let mut batch = named(&[id], None, at(0));
-        batch.events[0].envelope.payload = nested(depth);
-        match store.append(tx.handle(), &batch).await {
-            Ok(_) => assert_eq!(id, "deep"),
-            Err(error) => assert!(
-                id != "deep" && error.to_string().contains("nested"),
-                "{id}: {error}"
-            ),
-        }
-    }
-    let mut flat = named(&["flat"], None, at(0));
-    flat.events[0].envelope.payload =
-        RawPayload::stored(format!("[{}\"\\\"[{{\"]", "[],{},\"[\\\\\",".repeat(5_000)));
-    store.append(tx.handle(), &flat).await.unwrap();
-    tx.commit().await.unwrap();
-    assert_eq!(drained(&store).await, ["deep", "flat"]);
     store.close().await.unwrap();
 }

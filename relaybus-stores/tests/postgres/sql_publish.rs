@@ -168,6 +168,14 @@ async fn the_error_names_each_invalid_argument() {
         ("'note.v1', '1', ''", "the key"),
         ("'note.v1', '1', id => ''", "the id"),
         ("'note.v1', '1', source => NULL", "the source"),
+        (
+            "'note.v1', '1', source => repeat('x', 1000000)",
+            "at most 255 bytes",
+        ),
+        (
+            "'note.v1', (repeat('[', 128) || repeat(']', 128))::json",
+            "127 levels",
+        ),
         ("'note.v1', '1', headers => '[]'", "JSON object"),
         (r#"'note.v1', '1', headers => '{"a": 1}'"#, "string value"),
         (
@@ -179,6 +187,32 @@ async fn the_error_names_each_invalid_argument() {
         assert!(error.to_string().contains(words), "{arguments}: {error}");
     }
     assert_eq!(rig.drain().await.len(), 1);
+}
+
+#[tokio::test]
+async fn setup_adds_the_limits_to_an_older_function_and_keeps_its_attributes() {
+    let (rig, mut connection) = (Rig::new().await, connect().await);
+    let function = format!("'{}.relaybus_publish'::regproc", rig.desk.schema.name);
+    let make_older = format!(
+        "DO $do$ BEGIN EXECUTE replace(replace(pg_get_functiondef({function}), 'octet_length(source) > 255', 'false'), \
+         'LANGUAGE plpgsql', 'LANGUAGE plpgsql SECURITY DEFINER'); END $do$"
+    );
+    sqlx::raw_sql(AssertSqlSafe(make_older))
+        .execute(&mut connection)
+        .await
+        .unwrap();
+    let long = "'note.v1', '1', source => repeat('x', 256)";
+    rig.call(&mut connection, long).await.unwrap();
+    rig.desk.store.setup().await.unwrap();
+    rig.call(&mut connection, long).await.unwrap_err();
+    let deepest = "'note.v1', (repeat('[', 126) || '[], {}' || repeat(']', 126))::json";
+    rig.call(&mut connection, deepest).await.unwrap();
+    let is_definer = format!("SELECT prosecdef FROM pg_proc WHERE oid = {function}");
+    let is_definer: bool = sqlx::query_scalar(AssertSqlSafe(is_definer))
+        .fetch_one(&mut connection)
+        .await
+        .unwrap();
+    assert!(is_definer);
 }
 
 /// Also checks that `open_transactions` lists the publishing transaction.

@@ -343,12 +343,12 @@ async fn dropping_an_unfinished_timer_write_prevents_the_commit() {
     let desk = desk().await;
     let store: &PostgresStore = &desk.store;
     let write = TimerWrite::new("t", Some("a"), at(0));
-    let mut deep = event("deep", None, &["h"], at(0));
-    deep.envelope.payload = RawPayload::stored("[".repeat(5_000) + &"]".repeat(5_000));
+    let mut invalid = event("invalid", None, &["h"], at(0));
+    invalid.envelope.payload = RawPayload::stored("\"\0\"");
     let mut rejected: TimerWrite<'_> = write;
-    rejected.event = Some(&deep);
+    rejected.event = Some(&invalid);
     let mut holder = begin(store).await;
-    assert_says(store.put_timer(holder.handle(), &rejected).await, "nested");
+    assert_says(store.put_timer(holder.handle(), &rejected).await, "NUL");
     store.put_timer(holder.handle(), &write).await.unwrap();
 
     let mut options = TransactionOptions::default();

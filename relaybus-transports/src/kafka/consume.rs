@@ -44,6 +44,7 @@ use super::message::message_of;
 use super::offsets;
 use super::permissions::{self, Access};
 use super::rebalance::{InHand, Member, Partition, Stall, Status};
+use super::size::check_size;
 use super::topic_ids::{self, TopicIds};
 use crate::shared::background::{lock, pause, spawn, within};
 use crate::shared::backoff::Backoff;
@@ -335,7 +336,7 @@ impl Subscription {
         let messages = records.iter().map(message_of);
         let batch = Batch::decode(
             messages,
-            &self.connection.wire,
+            |message| check_size(message).and_then(|()| self.connection.wire.decode(message)),
             &self.inbox,
             INVALID_MESSAGE,
         );

@@ -17,6 +17,7 @@ use relaybus::{BoxError, Error, Result};
 use super::error::{callback_failed, check_topic, refused};
 use super::message::{Record, message_of};
 use super::producer::{Producer, answer_of};
+use super::size::check_size;
 use crate::shared::invalid::Invalid;
 
 /// What the consumer does with a Kafka record that cannot be decoded as an event, or whose event the inbox rejects
@@ -193,7 +194,10 @@ fn copy_of<'m>(
         topic,
         partition: None,
         key: record.key(),
-        payload: record.payload(),
+        // No topic could take the value of an oversized record. The headers say where it is.
+        payload: record
+            .payload()
+            .filter(|_| check_size(&message_of(record)).is_ok()),
         // Omit the original timestamp. If it is old, Kafka's retention could delete the copy at once.
         timestamp: None,
         headers: Some(headers),

@@ -28,8 +28,7 @@ use super::connection::{Connection, Way};
 use super::error::{closed, publish_timeout, refused, refused_for_good, unencodable};
 use super::message::record_of;
 use super::producer::Producer;
-use super::settings::LARGEST_RECORD;
-use super::size::size_of_record;
+use super::size::{check_size, size_of_record};
 use super::topic::Topic;
 use super::unconfirmed_sends::Awaited;
 use crate::shared::background::within;
@@ -108,12 +107,7 @@ impl<'a> Run<'a> {
         let message = self.connection.wire.encode(event, Binding::Kafka);
         let message = message.map_err(|refusal| unencodable(topic, refusal))?;
         let bytes = size_of_record(&message);
-        if bytes > LARGEST_RECORD {
-            return Err(unencodable(
-                topic,
-                format!("it has {bytes} bytes, but the maximum is {LARGEST_RECORD}"),
-            ));
-        }
+        check_size(&message).map_err(|refusal| unencodable(topic, refusal))?;
         if message.timestamp.is_some_and(|time| time.as_millis() <= 0) {
             return Err(unencodable(
                 topic,

@@ -6,9 +6,6 @@ use relaybus::Result;
 
 use super::error::unusable;
 
-/// The maximum size of a record to send. A request of 100 MiB would make the broker disconnect without an error.
-pub(super) const LARGEST_RECORD: usize = 64 << 20;
-
 type Layer<'a> = &'a [(&'a str, &'a str)];
 
 const CLIENT_DEFAULTS: Layer<'_> = &[
@@ -44,13 +41,16 @@ const PRODUCER_FIXED: Layer<'_> = &[
     ("message.max.bytes", "100000000"),
 ];
 
+/// librdkafka decompresses a whole fetch at once, before it checks the size of its queue, and records can shrink a
+/// thousandfold. The broker still returns a larger batch whole.
+const FETCH_BYTES: &str = "65536";
+
 const CONSUMER_DEFAULTS: Layer<'_> = &[
     ("auto.commit.interval.ms", "1000"),
     // Otherwise, fetching pauses for a second whenever the local queue was full.
     ("fetch.queue.backoff.ms", "10"),
-    // Limit memory use: this also caps the size of a fetch, which librdkafka decompresses at once. The default is 64
-    // MiB.
     ("queued.max.messages.kbytes", "4096"),
+    ("fetch.max.bytes", FETCH_BYTES),
 ];
 
 /// With `group.protocol=consumer`, the broker controls these settings, and the client rejects them.
@@ -112,6 +112,10 @@ impl Settings {
 
     pub(super) fn for_consumer(&self, group: &str) -> Result<ClientConfig> {
         let mut config = self.of_user(&self.consumer);
+        if config.get("fetch.max.bytes").is_none() {
+            // The client rejects a fetch size below this setting, which limits only producers.
+            config.set("message.max.bytes", FETCH_BYTES);
+        }
         below(&mut config, CONSUMER_DEFAULTS);
         if has_new_protocol(&config) {
             above(&mut config, &[("statistics.interval.ms", "1000")]);

@@ -1,11 +1,22 @@
 //! The size of a record as the broker counts it against `max.message.bytes`: alone in its batch, and
 //! not compressed.
 
-use relaybus::codec::Message;
+use relaybus::codec::{Message, Refusal};
 
+/// The maximum size of a record. A request of 100 MiB would make the broker disconnect without an error.
+const LARGEST_RECORD: usize = 64 << 20;
 const BATCH_HEADER: usize = 61;
 /// The bytes that a record's attributes, timestamp delta and offset delta take.
 const RECORD_HEADER: usize = 3;
+
+pub(super) fn check_size(message: &Message<'_>) -> Result<(), Refusal> {
+    match size_of_record(message) {
+        ..=LARGEST_RECORD => Ok(()),
+        bytes => Err(Refusal::new(format!(
+            "it has {bytes} bytes, but the maximum is {LARGEST_RECORD}"
+        ))),
+    }
+}
 
 pub(super) fn size_of_record(message: &Message<'_>) -> usize {
     let field = |bytes: Option<&[u8]>| with_length(bytes.map_or(0, <[u8]>::len));

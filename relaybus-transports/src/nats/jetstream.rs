@@ -11,8 +11,10 @@ use super::connection::Connection;
 use super::error::{rejected, unavailable, unencodable, unexpected};
 use super::subject::{fault_for_sending, stream_command};
 
-/// The server's codes for a message and for headers that exceed a limit.
-const TOO_LARGE: [u64; 2] = [10054, 10097];
+/// The server's code for a message that exceeds its stream's limit.
+const MESSAGE_TOO_LARGE: u64 = 10054;
+/// The server's code for headers of more than 64 KiB.
+const HEADERS_TOO_LARGE: u64 = 10097;
 
 impl Connection {
     /// Sends a message, and succeeds only when a stream has stored it.
@@ -101,10 +103,12 @@ struct Receipt {
 fn confirmation(subject: &str, response: &[u8]) -> Result<()> {
     let Receipt { stream, seq, error } = serde_json::from_slice(response).unwrap_or_default();
     let description = &error["description"];
-    if error["err_code"]
-        .as_u64()
-        .is_some_and(|code| TOO_LARGE.contains(&code))
-    {
+    if error["err_code"] == HEADERS_TOO_LARGE {
+        Err(unencodable(
+            subject,
+            "its headers, which include its key, exceed JetStream's fixed limit of 64 KiB, so shorten the key or the headers",
+        ))
+    } else if error["err_code"] == MESSAGE_TOO_LARGE {
         Err(unencodable(
             subject,
             format!(

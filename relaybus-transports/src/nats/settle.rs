@@ -54,7 +54,12 @@ impl Reader {
             .map(|delivery| &delivery.message)
             .collect();
         let (wire, inbox) = (&connection.wire, &self.inbox);
-        let batch = Batch::decode(messages.iter().copied(), wire, inbox, INVALID_MESSAGE);
+        let batch = Batch::decode(
+            messages.iter().copied(),
+            |message| wire.decode(message),
+            inbox,
+            INVALID_MESSAGE,
+        );
         let mut backoff = RETRIES;
         while let Err(error) = self.store_once(&batch, &messages).await {
             self.report(Some(&error));

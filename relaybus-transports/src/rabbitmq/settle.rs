@@ -74,7 +74,12 @@ impl Settler {
     async fn store(&self, channel: &Channel, held: &[Delivery]) -> lapin::Result<Vec<Invalid>> {
         let now = SystemClock::default().now();
         let messages = held.iter().map(|delivery| incoming(delivery, now));
-        let batch = Batch::decode(messages, &self.wire, &self.inbox, MALFORMED);
+        let batch = Batch::decode(
+            messages,
+            |message| self.wire.decode(message),
+            &self.inbox,
+            MALFORMED,
+        );
         let mut backoff = self.options.store_backoff;
         loop {
             let error = match batch.store(&self.inbox).await {

@@ -9,13 +9,12 @@ use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
 
 use futures_util::FutureExt;
-use relaybus::codec::Message;
+use relaybus::codec::{Message, Refusal};
 use relaybus::event::EventType;
 use relaybus::transport::{Inbox, Received};
-use relaybus::{Error, Result};
+use relaybus::{Envelope, Error, Result};
 
 use super::invalid::{ErrorClass, Invalid};
-use super::wire::Wire;
 
 #[derive(Default)]
 pub(crate) struct Batch {
@@ -37,7 +36,7 @@ impl Batch {
     /// Decodes messages in order. Undecodable ones are reported to the observers and get the error class `malformed`.
     pub(crate) fn decode<'m>(
         messages: impl IntoIterator<Item = impl Borrow<Message<'m>>>,
-        wire: &Wire,
+        decode: impl Fn(&Message<'_>) -> Result<Envelope, Refusal>,
         inbox: &Inbox,
         malformed: ErrorClass,
     ) -> Self {
@@ -48,7 +47,7 @@ impl Batch {
             if *destination != *message.destination {
                 destination = message.destination.as_ref().into();
             }
-            match wire.decode(message) {
+            match decode(message) {
                 Ok(event) => {
                     batch.events.push(Received::new(event, destination.clone()));
                     batch.places.push(index);

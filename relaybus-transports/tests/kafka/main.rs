@@ -7,6 +7,7 @@
     reason = "tests of real brokers, in real time"
 )]
 
+mod bounds;
 mod bus;
 mod cluster;
 mod contract;

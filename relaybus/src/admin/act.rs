@@ -307,6 +307,7 @@ impl Progress {
             last_due_at: None,
             tried: Vec::new(),
             stage: Stage::None,
+            oldest_at: None,
             types: Vec::new(),
             sources: Vec::new(),
             owns_pause: false,

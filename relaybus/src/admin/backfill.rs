@@ -29,12 +29,13 @@ use super::records::{Progress, Stage};
 use super::selection::BATCH;
 use super::words::time;
 use crate::clock::Timestamp;
-use crate::engine::DEFAULT_POLL_INTERVAL;
+use crate::engine::{DEFAULT_POLL_INTERVAL, Records};
 use crate::envelope::{Envelope, RECEIVED_HEADER};
 use crate::error::{Error, Result};
 use crate::event::EventId;
 use crate::handler_id::HandlerId;
 use crate::reports::{HOUR, INTERVAL};
+use crate::store::operate::bodies::each_event;
 use crate::store::operate::{Change, EventSearch, Pause, PauseTarget, Record};
 use crate::store::subscriptions::{EventSummary, Subscription, SubscriptionChange};
 use crate::store::{MAX_PAGE, announce, stable_hash};
@@ -238,6 +239,17 @@ impl Admin {
             "events with the same key run in order, and delayed events keep their due times"
                 .to_owned(),
         ]);
+        let kept_since = Records::read(self.store()?)
+            .await?
+            .agreed(plan.at)
+            .completed_before(plan.at);
+        if let Some(kept_since) = kept_since.filter(|kept| since.is_none_or(|since| since < *kept))
+        {
+            plan.warnings.push(format!(
+                "Retention keeps finished events since {}. Older ones may have been purged, and cannot be delivered",
+                time(kept_since, plan.at)
+            ));
+        }
         if handler.is_route() {
             let sources = self.publishing_sources().await?;
             if sources.is_empty() {
@@ -353,6 +365,16 @@ impl Admin {
             None => Adopters::default(),
         };
         progress.selected += page.items.len() as u64;
+        if adoption.is_none() {
+            let of_its_types = page
+                .items
+                .iter()
+                .filter(|one| progress.types.contains(&one.event_type));
+            progress.oldest_at = of_its_types
+                .map(|one| one.stored_at)
+                .chain(progress.oldest_at)
+                .min();
+        }
         progress.place = page.next;
         if progress.place.is_none() {
             progress.stage = Stage::Scanned;
@@ -380,10 +402,11 @@ impl Admin {
                     && (of_any_source.contains(&event.id)
                         || progress.sources.iter().any(has_source))
             };
-            let events = self.store()?.events(EventSearch::Ids(&ids), ids.len());
-            let envelopes = events.await?.items.into_iter().map(|event| event.envelope);
-            let published = envelopes.filter(|event| is_published(event));
-            let published: HashSet<EventId> = published.map(|event| event.id.clone()).collect();
+            let mut published: HashSet<EventId> = HashSet::new();
+            each_event(self.store()?, &ids, |event| {
+                published.extend(is_published(&event.envelope).then_some(event.envelope.id));
+            })
+            .await?;
             ids.retain(|id| published.contains(id));
         }
         let change = SubscriptionChange::Deliver(handler.clone(), ids);

@@ -9,7 +9,8 @@ use crate::error::Result;
 use crate::event::{EventId, Scheduling};
 use crate::handler_id::HandlerId;
 use crate::store::DeliveryStatus;
-use crate::store::operate::{Delivery, EventSearch, Listing, StoredEvent};
+use crate::store::operate::bodies::each_event;
+use crate::store::operate::{Delivery, Listing};
 
 /// How many of a handler's oldest deliveries are searched for one that nothing holds back.
 const SAMPLE: usize = 100;
@@ -39,17 +40,14 @@ impl Admin {
             return Ok(!stale.is_empty());
         }
         let ids: Vec<EventId> = stale.iter().map(|one| one.id.event_id().clone()).collect();
-        let events: Vec<StoredEvent> = self
-            .store()?
-            .events(EventSearch::Ids(&ids), SAMPLE)
-            .await?
-            .items;
-        Ok(events.iter().any(|event| {
+        let mut is_unlimited = false;
+        each_event(self.store()?, &ids, |event| {
             let tenant = Scheduling::of(&event.envelope.headers).tenant;
-            view.rate_limits
-                .iter()
-                .all(|limit| limit.tenant.as_deref() != tenant.as_deref())
-        }))
+            let mut limits = view.rate_limits.iter();
+            is_unlimited |= limits.all(|limit| limit.tenant.as_deref() != tenant.as_deref());
+        })
+        .await?;
+        Ok(is_unlimited)
     }
 }
 

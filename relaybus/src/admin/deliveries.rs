@@ -14,16 +14,13 @@ use crate::error::{Error, Result};
 use crate::event::{EventId, EventType, OrderingKey};
 use crate::handler_id::HandlerId;
 use crate::redaction::Secrets;
-use crate::store::operate::{
-    Counting, Delivery, ErrorId, EventSearch, Listing, Page, StoredEvent, pattern_of,
-};
+use crate::store::operate::bodies::{BYTES_AT_ONCE, EVENTS_AT_ONCE, each_event};
+use crate::store::operate::{Counting, Delivery, ErrorId, Listing, Page, StoredEvent, pattern_of};
 use crate::store::{DeliveryId, DeliveryStatus, MAX_PAGE};
 use crate::trace::trace_context_of;
 
 /// The maximum number of non-matching deliveries that are skipped for one page.
 const PASSED_OVER: usize = 2_000;
-/// How many events are loaded at a time. Each one may be large.
-pub(super) const EVENTS_AT_ONCE: usize = 100;
 
 /// A filter for [`Admin::deliveries`]. A field that is `None` matches every delivery.
 ///
@@ -106,10 +103,24 @@ pub struct EventView {
     /// The event's headers. The map is empty if the caller's access level is below [`Level::Read`].
     pub headers: BTreeMap<String, String>,
     /// The JSON payload as it was published, except that redacted fields are replaced. `None` if the caller's access
-    /// level is below [`Level::Read`].
+    /// level is below [`Level::Read`], and for an event of more than 20 KiB in the results of a search.
     pub payload: Option<String>,
     /// The size of the payload in bytes, before redaction.
     pub payload_bytes: usize,
+}
+
+impl EventView {
+    /// Drops the payload and the headers if a list must not hold them.
+    pub(super) fn without_large_body(mut self) -> Self {
+        let headers = self
+            .headers
+            .iter()
+            .map(|(name, value)| name.len() + value.len());
+        if self.payload_bytes + headers.sum::<usize>() > BYTES_AT_ONCE / EVENTS_AT_ONCE {
+            (self.payload, self.headers) = Default::default();
+        }
+        self
+    }
 }
 
 /// A delivery together with its event, in the format used to export dead letters.
@@ -278,7 +289,8 @@ impl Admin {
         Ok(handlers)
     }
 
-    /// Returns the events with these ids, in no particular order. Ids that are not in the store are skipped.
+    /// Returns the events with these ids, in no particular order. Ids that are not in the store are skipped. The result
+    /// holds all their payloads, so use [`Admin::export`] for many events that may be large.
     ///
     /// # Errors
     /// Returns the store's error if a query fails.
@@ -287,13 +299,7 @@ impl Admin {
     /// This method only reads from the store, so it is safe to cancel.
     pub async fn events(&self, ids: &[EventId]) -> Result<Vec<EventView>> {
         let mut views = Vec::new();
-        for ids in ids.chunks(EVENTS_AT_ONCE) {
-            let events = self
-                .store()?
-                .events(EventSearch::Ids(ids), ids.len())
-                .await?;
-            views.extend(events.items.iter().map(|event| self.view_of(event)));
-        }
+        each_event(self.store()?, ids, |event| views.push(self.view_of(&event))).await?;
         Ok(views)
     }
 
@@ -349,26 +355,25 @@ impl Admin {
 
     /// Redacts the error messages for the caller's access level.
     pub(super) async fn redact(&self, deliveries: &mut [Delivery]) -> Result {
-        for deliveries in deliveries.chunks_mut(EVENTS_AT_ONCE) {
-            let failed = deliveries
-                .iter()
-                .filter(|one| one.error.is_some() || !one.failures.is_empty());
-            let ids: Vec<_> = failed.map(|one| one.id.event_id().clone()).collect();
-            if ids.is_empty() {
-                continue;
+        let mut failed: HashMap<EventId, Vec<&mut Delivery>> = HashMap::new();
+        for one in deliveries {
+            if one.error.is_some() || !one.failures.is_empty() {
+                failed
+                    .entry(one.id.event_id().clone())
+                    .or_default()
+                    .push(one);
             }
-            let events = self
-                .store()?
-                .events(EventSearch::Ids(&ids), ids.len())
-                .await?;
-            let secrets: HashMap<_, _> = events
-                .items
-                .iter()
-                .map(|event| (&event.envelope.id, self.redaction.secrets(&event.envelope)))
-                .collect();
-            for delivery in deliveries {
-                self.redact_one(delivery, secrets.get(delivery.id.event_id()));
+        }
+        let ids: Vec<EventId> = failed.keys().cloned().collect();
+        each_event(self.store()?, &ids, |event| {
+            let secrets = self.redaction.secrets(&event.envelope);
+            for delivery in failed.remove(&event.envelope.id).into_iter().flatten() {
+                self.redact_one(delivery, Some(&secrets));
             }
+        })
+        .await?;
+        for delivery in failed.into_values().flatten() {
+            self.redact_one(delivery, None);
         }
         Ok(())
     }

@@ -7,14 +7,13 @@ use super::filters::has_message;
 use super::handle::Admin;
 use crate::error::Result;
 use crate::event::EventId;
+use crate::store::operate::bodies::{BYTES_AT_ONCE, body_bytes, with_body};
 use crate::store::operate::{Delivery, EventSearch, StoredEvent};
 
 /// How many deliveries are listed at a time, without their payloads.
 const PAGE: usize = 200;
-/// The size that the payloads of one query should add up to.
-const BYTES_AT_ONCE: usize = 2 << 20;
-/// Sizes are known only after a query, so this limits the memory when large events follow small ones.
-const MOST_AT_ONCE: usize = 32;
+/// How many events are asked for at a time.
+const BATCH: usize = 32;
 
 /// An export in progress, from [`Admin::export`].
 #[derive(Debug)]
@@ -24,7 +23,6 @@ pub struct Export {
     query: Option<Deliveries>,
     message: Option<String>,
     listed: VecDeque<Delivery>,
-    at_once: usize,
 }
 
 impl Admin {
@@ -37,14 +35,13 @@ impl Admin {
             message: query.message.clone(),
             query: Some(query),
             listed: VecDeque::new(),
-            at_once: 1,
         }
     }
 }
 
 impl Export {
-    /// Returns the next few deliveries, or `None` at the end. A batch can be empty. It usually holds up to 2 MiB of
-    /// payloads, and never more than 32 events.
+    /// Returns the next few deliveries, or `None` at the end. A batch can be empty. It ends after 32 events, or
+    /// with the event that takes its payloads to 2 MiB.
     ///
     /// # Errors
     /// The same as for [`Admin::deliveries`].
@@ -64,32 +61,35 @@ impl Export {
         let ids: Vec<EventId> = self
             .listed
             .iter()
-            .take(self.at_once)
+            .take(BATCH)
             .map(|one| one.id.event_id().clone())
             .collect();
         if ids.is_empty() {
             return Ok(Some(Vec::new()));
         }
-        let events: Vec<StoredEvent> = admin
-            .store()?
-            .events(EventSearch::Ids(&ids), ids.len())
-            .await?
-            .items;
-        let sizes = events.iter().map(|event| {
-            event.envelope.payload.as_str().len() + event.envelope.headers.as_json().len()
-        });
-        self.at_once = (BYTES_AT_ONCE / sizes.max().unwrap_or(0).max(1)).clamp(1, MOST_AT_ONCE);
-        let batch = self.listed.drain(..ids.len()).filter_map(|mut delivery| {
-            let event = events
-                .iter()
-                .find(|event| event.envelope.id == *delivery.id.event_id());
-            let secrets = event.map(|event| admin.redaction.secrets(&event.envelope));
+        let store = admin.store()?;
+        let events: Vec<StoredEvent> = store.events(EventSearch::Ids(&ids), ids.len()).await?.items;
+        let (mut batch, mut taken, mut bytes) = (Vec::new(), 0, 0);
+        while taken < ids.len() && bytes < BYTES_AT_ONCE {
+            let event = match events.iter().find(|event| event.envelope.id == ids[taken]) {
+                Some(event) => with_body(store, event.clone()).await?,
+                None => None,
+            };
+            let mut delivery: Delivery = self.listed[taken].clone();
+            let secrets = event
+                .as_ref()
+                .map(|event| admin.redaction.secrets(&event.envelope));
             admin.redact_one(&mut delivery, secrets.as_ref());
-            has_message(&delivery, self.message.as_deref()).then(|| WithEvent {
-                delivery,
-                event: event.map(|event| admin.view_of(event)),
-            })
-        });
-        Ok(Some(batch.collect()))
+            taken += 1;
+            bytes += event
+                .as_ref()
+                .map_or(0, |event| body_bytes(&event.envelope));
+            if has_message(&delivery, self.message.as_deref()) {
+                let event = event.map(|event| admin.view_of(&event));
+                batch.push(WithEvent { delivery, event });
+            }
+        }
+        self.listed.drain(..taken);
+        Ok(Some(batch))
     }
 }

@@ -4,13 +4,14 @@ use std::time::Duration;
 
 use serde::Serialize;
 
-use super::deliveries::{Deliveries, EVENTS_AT_ONCE, EventView};
+use super::deliveries::{Deliveries, EventView};
 use super::handle::Admin;
 use super::names::{is_uuid, nearest, pasted, spellings};
 use crate::clock::Timestamp;
 use crate::error::Result;
 use crate::event::{EventId, OrderingKey};
 use crate::handler_id::HandlerId;
+use crate::store::operate::bodies::{EVENTS_AT_ONCE, with_body};
 use crate::store::operate::{Delivery, EventSearch, StoredEvent};
 
 /// How long one search spends scanning events.
@@ -127,7 +128,12 @@ impl Admin {
         }
         if after.is_none() {
             self.look_up(text, &mut found).await?;
-            found.events = by_id.iter().map(|event| self.view_of(event)).collect();
+            for event in &by_id {
+                let whole = with_body(self.store()?, event.clone()).await?;
+                found
+                    .events
+                    .extend(whole.map(|event| self.view_of(&event).without_large_body()));
+            }
         }
         // Other events refer to this one by its whole id, however the search spelled it.
         let named: Option<&StoredEvent> = match by_id.as_slice() {
@@ -148,12 +154,11 @@ impl Admin {
         loop {
             let search = EventSearch::Newest(found.next.as_deref());
             let page = self.store()?.events(search, EVENTS_AT_ONCE).await?;
-            found.events.extend(
-                page.items
-                    .iter()
-                    .filter(is_new)
-                    .filter_map(|event| self.matching(event, &wanted)),
-            );
+            for event in page.items.iter().filter(is_new) {
+                let whole = with_body(self.store()?, event.clone()).await?;
+                let view = whole.and_then(|event| self.matching(&event, &wanted));
+                found.events.extend(view.map(EventView::without_large_body));
+            }
             found.searched += page.items.len() as u64;
             let times = || page.items.iter().map(|event| event.stored_at);
             found.searched_back_to = times().chain(found.searched_back_to).min();

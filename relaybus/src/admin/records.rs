@@ -136,6 +136,9 @@ pub(super) struct Progress {
     /// The event types that a backfill delivers.
     #[serde(default)]
     pub(super) types: Vec<EventType>,
+    /// When the oldest event of those types that a backfill has found was stored.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) oldest_at: Option<Timestamp>,
     /// The sources whose events the backfill of a route delivers.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(super) sources: Vec<String>,
@@ -275,6 +278,15 @@ impl Progress {
             let erased: String =
                 counted(Count::Exact(self.skipped), "erased event", "erased events");
             done += &format!(", {erased} skipped");
+        }
+        if let (Action::Backfill { since, .. }, Some(oldest_at)) = (&self.action, self.oldest_at)
+            && record.is_finished
+            && since.is_none_or(|since| since < oldest_at)
+        {
+            done += &format!(
+                ", and none of its types exists from before {}",
+                time(oldest_at, self.updated_at)
+            );
         }
         if let Some(why) = &self.stopped {
             let split = match self.action {

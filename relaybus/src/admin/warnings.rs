@@ -3,7 +3,6 @@
 use std::collections::HashSet;
 
 use super::action::{Action, DeadLetters};
-use super::deliveries::EVENTS_AT_ONCE;
 use super::handle::Admin;
 use super::plan::Plan;
 use super::problems::has_crashed_workers;
@@ -12,6 +11,7 @@ use super::words::number;
 use crate::error::Result;
 use crate::event::EventId;
 use crate::handler_id::HandlerId;
+use crate::store::operate::bodies::EVENTS_AT_ONCE;
 use crate::store::operate::{
     COUNTED, Delivery, EventSearch, Listing, Page, PauseTarget, StoredEvent,
 };
@@ -229,7 +229,7 @@ impl Admin {
         Ok(())
     }
 
-    /// Counts the stored events among `ids` that satisfy `counts`.
+    /// Counts the stored events among `ids` that satisfy `counts`, which does not see the bodies of large events.
     pub(super) async fn count_events(
         &self,
         ids: &[EventId],

@@ -1,5 +1,7 @@
 //! Keeps the transports' positions among the store's reports, and looks up received events.
 
+use std::collections::HashSet;
+
 use futures_util::future::BoxFuture;
 use serde_json::Value;
 
@@ -9,8 +11,9 @@ use crate::envelope::Envelope;
 use crate::error::{Error, Result};
 use crate::event::{EventId, EventType};
 use crate::reports::{ALWAYS, report};
-use crate::store::operate::{AdminStore, EventSearch, Existing, ReportKind};
-use crate::store::{EventStore, MAX_PAGE, NewEvent, stable_hash};
+use crate::store::operate::bodies::each_event;
+use crate::store::operate::{AdminStore, Existing, ReportKind};
+use crate::store::{EventStore, NewEvent, stable_hash};
 use crate::transport::memory::{InboxMemory, Presence};
 
 /// More than any store has, because there is one position per group and destination.
@@ -52,28 +55,32 @@ impl InboxMemory for Engine {
             let ids: Vec<EventId> = (accepted.iter().filter_map(|(event, _)| event.as_ref()))
                 .flat_map(|event| event.alias.iter().chain([&event.envelope.id]).cloned())
                 .collect();
-            let (store, mut stored) = (self.admin_store()?, Vec::new());
-            for ids in ids.chunks(MAX_PAGE) {
-                stored.extend(store.events(EventSearch::Ids(ids), MAX_PAGE).await?.items);
-            }
+            let mut stored: HashSet<usize> = HashSet::new();
+            each_event(self.admin_store()?, &ids, |one| {
+                let is_copy = |event: &NewEvent| event.is_stored_as(&one.envelope);
+                let places = 0..accepted.len();
+                stored.extend(
+                    places.filter(|&place| accepted[place].0.as_ref().is_some_and(is_copy)),
+                );
+            })
+            .await?;
             // Read last, so that a purge during the lookup cannot make an event look missing.
             let now = self.asked_now().await?;
             let horizon = self.agreed_retention(now).await?.completed_before(now);
-            let presence = |(event, at): &(Option<NewEvent>, Timestamp)| match event {
-                None => Presence::Ignored,
-                Some(_) if horizon.is_some_and(|horizon| *at <= horizon) => Presence::Expired,
-                Some(event) if stored.iter().any(|one| event.is_stored_as(&one.envelope)) => {
-                    Presence::Stored
-                }
-                Some(_) => Presence::Missing,
-            };
-            Ok(accepted.iter().map(presence).collect())
+            let presence =
+                |(place, (event, at)): (usize, &(Option<NewEvent>, Timestamp))| match event {
+                    None => Presence::Ignored,
+                    Some(_) if horizon.is_some_and(|horizon| *at <= horizon) => Presence::Expired,
+                    Some(_) if stored.contains(&place) => Presence::Stored,
+                    Some(_) => Presence::Missing,
+                };
+            Ok(accepted.iter().enumerate().map(presence).collect())
         })
     }
 }
 
 impl Engine {
-    fn admin_store(&self) -> Result<&dyn AdminStore> {
+    pub(super) fn admin_store(&self) -> Result<&dyn AdminStore> {
         let message = "the store cannot keep a transport's position: implement `AdminStore` for it";
         (self.store.operate()).ok_or_else(|| Error::store(message, None))
     }

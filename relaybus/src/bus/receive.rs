@@ -8,7 +8,9 @@ use futures_util::future::BoxFuture;
 
 use crate::clock::Timestamp;
 use crate::engine::{Appending, Engine, Known, MAX_WARNED_TYPES, Origin};
-use crate::envelope::{DEFAULT_SOURCE, Envelope, RECEIVED_HEADER, SQL_SOURCE, check_storable};
+use crate::envelope::{
+    DEFAULT_SOURCE, Envelope, MAX_RELATED_ID_BYTES, RECEIVED_HEADER, SQL_SOURCE, check_storable,
+};
 use crate::error::{Error, Result};
 use crate::escaped::Escaped;
 use crate::event::{EventId, EventType, OrderingKey};
@@ -326,6 +328,12 @@ fn check(event: &Envelope) -> Result<()> {
     for (what, text) in texts {
         if text.is_some_and(|text| text.contains('\0')) {
             return Err(invalid(format!("its {what} has a NUL character")));
+        }
+        if let Some(text) = text.filter(|text| text.len() > MAX_RELATED_ID_BYTES) {
+            return Err(invalid(format!(
+                "its {what} has {} bytes, more than the limit of {MAX_RELATED_ID_BYTES}",
+                text.len()
+            )));
         }
     }
     Ok(())

@@ -6,6 +6,7 @@
 mod after_commit;
 mod appending;
 mod batching;
+mod decoders;
 mod erasing;
 mod forgotten;
 mod handler_health;

@@ -23,16 +23,20 @@ pub struct HashedType {
     pub(crate) rust_name: RustName,
 }
 
-/// The name of the Rust type that declares an event type, if there is one. It is only for messages, so all values are equal.
+/// The name of the Rust type that declares an event type, if there is one. All values are equal, because it does not identify the event type.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct RustName(Option<fn() -> &'static str>);
 
 impl RustName {
     pub(crate) const NONE: Self = Self(None);
 
+    pub(crate) fn full(self) -> Option<&'static str> {
+        self.0.map(|name| name())
+    }
+
     /// The name without its module path and its generic arguments.
     pub(crate) fn short(self) -> Option<&'static str> {
-        self.0?().split('<').next()?.rsplit("::").next()
+        self.full()?.split('<').next()?.rsplit("::").next()
     }
 }
 

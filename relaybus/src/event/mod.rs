@@ -47,11 +47,15 @@ use crate::error::BoxError;
 /// assert_eq!(OrderPlaced::TYPE, "order.placed.v1");
 /// ```
 ///
-/// The payload is stored as JSON. Values round-trip exactly, including floats. JSON cannot represent NaN or infinite
-/// floats, so publishing an event that contains one fails.
+/// The payload is stored as JSON, so a handler gets what serde decodes from that. Floats keep every bit. JSON cannot
+/// represent NaN or infinite floats, so publishing an event that contains one fails, as does one that is nested more
+/// than 127 levels deep.
 ///
-/// serde can write some payloads that it cannot read back, and they become dead letters. In debug builds, publishing such
-/// an event logs a warning. These are the usual causes:
+/// JSON does not tell every two values apart. `Some(None)` arrives as `None`, and a variant of an `untagged` enum as the
+/// first variant that fits. Debug builds log a warning for these, unless both variants hold the same kinds of values.
+///
+/// serde can also write some payloads that it cannot read back. Publishing one fails if the program has a handler for its
+/// Rust type. Otherwise debug builds log a warning. These are the usual causes:
 ///
 /// - A field has `skip_serializing_if` without `default`, and is not an `Option`.
 /// - An `i128`, a `u128` or a map with integer keys is inside `#[serde(flatten)]`, or inside an enum with `tag` or

@@ -1,6 +1,6 @@
 //! Drafts: events that have been validated and serialized but do not have an id yet.
 
-use super::finite::is_finite;
+use super::shape::{is_finite, shape_of};
 use crate::envelope::{RawPayload, check_storable, fault_of};
 use crate::error::{Error, Result};
 use crate::escaped::Escaped;
@@ -13,6 +13,7 @@ pub(crate) struct Draft {
     pub(super) event_type: EventType,
     /// Former names of the event type.
     pub(super) formerly: &'static [EventType],
+    pub(super) rust_type: &'static str,
     pub(super) content: Result<Content>,
 }
 
@@ -30,6 +31,7 @@ impl Draft {
         Self {
             event_type: E::TYPE,
             formerly: E::FORMERLY,
+            rust_type: std::any::type_name::<E>(),
             content: Content::of(event),
         }
     }
@@ -67,7 +69,7 @@ impl Content {
             ));
         }
         if cfg!(debug_assertions) {
-            warn_if_undecodable::<E>(&payload);
+            warn_if_changed(event, &payload);
         }
         Ok(Self {
             payload: RawPayload::stored(payload),
@@ -77,11 +79,24 @@ impl Content {
     }
 }
 
-/// This is only a warning, because the event's consumers may decode it with other types.
-fn warn_if_undecodable<E: Event>(payload: &str) {
-    if let Ok(Some(error)) = guarded_sync(|| Ok(serde_json::from_str::<E>(payload).err())) {
-        warn_undecodable(&E::TYPE, &error);
+/// Warns if the payload does not decode to the published value. This is only a warning, because the event's consumers
+/// may decode it with other types.
+fn warn_if_changed<E: Event>(event: &E, payload: &str) {
+    let compare =
+        || serde_json::from_str::<E>(payload).map(|read| shape_of(&read) == shape_of(event));
+    match guarded_sync(|| Ok(compare())) {
+        Ok(Ok(false)) => warn_changed(&E::TYPE),
+        Ok(Err(error)) => warn_undecodable(&E::TYPE, &error),
+        Ok(Ok(true)) | Err(_) => {}
     }
+}
+
+fn warn_changed(event_type: &EventType) {
+    tracing::warn!(
+        event_type = %Escaped(event_type),
+        "a published event decodes as a different value, so its handlers will not get what was published: \
+         look for a nested `Option` or an untagged enum, as the documentation of `relaybus::Event` describes"
+    );
 }
 
 /// A separate function, so that it is not compiled again for each event type.

@@ -7,9 +7,9 @@
 mod append;
 mod batch;
 mod draft;
-mod finite;
 mod prepare;
 mod request;
+mod shape;
 mod target;
 mod timer;
 

@@ -8,7 +8,7 @@ use crate::cause;
 use crate::clock::Timestamp;
 use crate::duration::IntoDuration;
 use crate::engine::Engine;
-use crate::envelope::Envelope;
+use crate::envelope::{Envelope, MAX_RELATED_ID_BYTES};
 use crate::error::{Error, Result};
 use crate::event::{EventId, OrderingKey};
 use crate::headers::Headers;
@@ -113,9 +113,6 @@ impl PublishSettings {
     }
 }
 
-/// Longest correlation or causation id, in bytes.
-const MAX_RELATED_ID_BYTES: usize = 1024;
-
 /// The batch to append, and whether its events are delayed.
 pub(super) struct Prepared {
     pub(super) batch: AppendBatch,
@@ -150,6 +147,7 @@ pub(super) fn prepare(
     for Draft {
         event_type,
         formerly,
+        rust_type,
         content,
     } in drafts
     {
@@ -186,6 +184,7 @@ pub(super) fn prepare(
         if !fresh_id && !settings.is_global_id {
             event.allow_alias();
         }
+        engine.handlers.decoders.check(rust_type, &event.envelope)?;
         engine.seal(&mut event.envelope)?;
         event.fresh_id = fresh_id;
         event.other_names = other_names;

@@ -148,6 +148,7 @@ pub struct Handle<F>(PhantomData<F>);
     message = "`{Self}` cannot be an argument of a consumer of `{E}`",
     label = "the bus cannot supply this argument when it delivers `{E}`",
     note = "a consumer can take the event (`{E}`, `Envelope<{E}>` or a reference to one), `&HandlerContext`, `State<T>`, `CancellationToken` or, in a `transactional` consumer, a `&mut` reference to the store's transaction or connection",
+    note = "a connection type needs its store: enable the store's feature of `relaybus-stores`, and add `use relaybus_stores as _;` if this crate does not name it anywhere else",
     note = "a consumer with `batch` can take its events as `&[{E}]` or `Vec<Envelope<{E}>>`",
     note = "take a dependency as `State<T>` and pass it to the builder's `.provide(..)`; if the type is your own, you can implement `relaybus::registry::FromDelivery` for it instead"
 )]

@@ -105,7 +105,7 @@ async fn drain_fails_if_a_handler_keeps_republishing_its_event() {
     assert_eq!(error.code(), "RELAYBUS_DRAIN_INCOMPLETE");
     assert_eq!(
         error.to_string(),
-        "deliveries were still due after 10000 batches: check whether a handler publishes the event type that it handles"
+        "deliveries were still due after 10010 batches: check whether a handler publishes the event type that it handles"
     );
     assert_eq!(
         bus.statistics().await.unwrap().processing,
@@ -487,4 +487,17 @@ async fn shutdown_does_not_wait_for_an_unpolled_drain_future() {
         stopped.graceful && stopped.duration < secs(1),
         "{stopped:?}"
     );
+}
+
+#[tokio::test(start_paused = true)]
+async fn drain_finishes_a_backlog_that_takes_more_than_ten_thousand_batches() {
+    let bus = memory()
+        .handler(Handler::new("notes", |_: Envelope<Note>, _| async {}))
+        .dispatcher(relaybus::DispatcherOptions::default().concurrency(1))
+        .build()
+        .unwrap();
+    bus.drain().await.unwrap();
+    let batch: relaybus::EventBatch = (0..12_000).map(|_| note("a")).collect();
+    bus.publish_all_detached(batch).await.unwrap();
+    assert_eq!(bus.drain().await.unwrap(), 12_000);
 }

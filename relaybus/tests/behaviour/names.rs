@@ -129,3 +129,58 @@ async fn a_debug_build_reports_an_event_that_cannot_be_read_back() {
         assert!(log.with("4242").is_empty() && log.with("secret").is_empty());
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn an_event_that_its_own_handler_could_not_decode_is_rejected() {
+    let handler = Handler::new("awkward", |_: Envelope<Awkward>, _| async {});
+    let bus = memory().handler(handler).build().unwrap();
+    let by_number = BTreeMap::from([(4_242, "secret".to_owned())]);
+    let error = bus
+        .publish_detached(Awkward::Map { by_number })
+        .await
+        .unwrap_err();
+    assert_eq!(error.code(), "RELAYBUS_EVENT_VALIDATION");
+    assert!(
+        error.to_string().contains("could not read it back"),
+        "{error}"
+    );
+    bus.publish_detached(Awkward::List { items: vec![1] })
+        .await
+        .unwrap();
+    assert_eq!(bus.drain().await.unwrap(), 1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_debug_build_reports_an_event_that_decodes_as_another_value() {
+    #[derive(Serialize, Deserialize)]
+    #[serde(untagged)]
+    enum Amount {
+        Rough(f64),
+        Cents(u64),
+    }
+    #[derive(Event, Serialize, Deserialize)]
+    #[event("names.patched.v1")]
+    struct Patched(
+        Option<Option<u8>>,
+        Amount,
+        std::collections::HashMap<u8, serde_json::Value>,
+    );
+
+    let bus = memory().build().unwrap();
+    for (note, amount, is_kept) in [
+        (Some(Some(1)), Amount::Rough(1.0), true),
+        (Some(None), Amount::Rough(1.0), false),
+        (None, Amount::Cents(1), false),
+    ] {
+        let log = Logged::capture();
+        let others = (0..20).map(|number| (number, serde_json::json!([number, -1, null, 0.5])));
+        bus.publish_detached(Patched(note, amount, others.collect()))
+            .await
+            .unwrap();
+        let warnings = log.with("decodes as a different value");
+        assert_eq!(
+            warnings.len(),
+            usize::from(cfg!(debug_assertions) && !is_kept)
+        );
+    }
+}

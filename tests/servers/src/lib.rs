@@ -15,6 +15,7 @@ pub mod halves;
 pub mod kafka;
 mod machine;
 pub mod malformed_urls;
+pub mod memory;
 pub mod mongodb;
 pub mod nats;
 pub mod pgbouncer;

@@ -11,12 +11,14 @@
 
 mod at_rest;
 mod batches;
+mod bounds;
 mod changes;
 mod checks;
 mod delays;
 mod failures;
 mod jobs;
 mod limits;
+mod memory_use;
 mod old_reports;
 mod poison;
 mod positions;
@@ -66,6 +68,9 @@ macro_rules! on {
             batches::a_batch_is_not_split_when_it_is_first_postponed
             batches::an_event_that_is_always_postponed_does_not_starve_its_batch
             batches::an_events_idempotency_key_outlasts_the_split_of_its_batch
+            bounds::input_beyond_a_limit_is_rejected_and_blocks_nothing
+            bounds::drain_returns_only_when_nothing_is_due_behind_dead_letters
+            bounds::published_events_keep_their_order_and_their_large_payloads
             failures::an_outage_leaves_no_dead_letter_and_reorders_no_key
             failures::later_events_wait_for_a_dead_letter
             failures::independent_events_can_overtake_a_dead_letter
@@ -109,6 +114,7 @@ macro_rules! on_durable {
             jobs::a_job_does_not_wait_for_a_live_worker_that_is_stuck
             jobs::a_job_ends_beside_many_blocked_keys
             jobs::overlapping_jobs_both_end_and_the_last_one_leaves_nothing
+            memory_use::no_admin_read_takes_much_more_memory_than_an_export
             processes::a_rolling_deployment_loses_no_event_when_a_worker_is_killed
             processes::global_concurrency_and_global_rate_hold_when_workers_are_killed_or_stopped
             processes::a_recurring_event_is_published_once_per_scheduled_time_although_processes_are_killed
@@ -124,6 +130,7 @@ on! { memory:
 }
 on_durable! { sqlite:
     timers::timers_outlast_thirty_days_of_purging_and_erasing
+    memory_use::an_id_adds_no_copy_of_a_large_event
     jobs::waiting_inside_a_transaction_is_an_error
 }
 #[cfg(feature = "postgres")]

@@ -36,11 +36,11 @@ type PageCursor = Vec<i64>;
 impl Operator {
     /// Reads the page that follows the cursor `after`. The page merges the documents of all `index_ranges` by their
     /// sort keys. Every range must therefore have the same number of sort fields, with comparable values at each
-    /// position. The fields in `hidden` are omitted from the documents.
+    /// position. The stage `shape` removes what the caller does not need from each document.
     pub(super) async fn page_of(
         &self,
         index_ranges: Vec<IndexRange>,
-        hidden: &[&str],
+        shape: Document,
         after: Option<&str>,
         limit: usize,
     ) -> Result<Page<Row>> {
@@ -50,14 +50,12 @@ impl Operator {
             let mut left = limit.saturating_add(MAX_POSITION_TIES);
             for range in index_range.ranges(after.as_deref()) {
                 let filter = doc! { "$and": [&index_range.filter, range] };
-                let mut query = self
+                let query = self
                     .db
                     .connections
                     .query(filter)
-                    .top(left, index_range.sort());
-                if !hidden.is_empty() {
-                    query = query.then(doc! { "$unset": hidden.to_vec() });
-                }
+                    .top(left, index_range.sort())
+                    .then(shape.clone());
                 let mut commands = self.admin_commands();
                 for document in commands.fetch_hinted(index_range.index, query).await? {
                     left = left.saturating_sub(1);

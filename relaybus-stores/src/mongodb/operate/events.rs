@@ -1,14 +1,14 @@
 //! Admin queries for events: by id, by id prefix, or newest first.
 
-use mongodb::bson::{Document, doc};
+use mongodb::bson::{Bson, Document, doc};
 use relaybus::Result;
 use relaybus::event::EventId;
-use relaybus::store::operate::{EventSearch, Page, StoredEvent};
+use relaybus::store::operate::{EventSearch, Page, StoredEvent, largest_body};
 
 use super::Operator;
 use super::cursor::IndexRange;
 use crate::ids::{uuid_bytes, uuid_text};
-use crate::mongodb::connection::commands::rows;
+use crate::mongodb::connection::commands::{id_parts, rows};
 use crate::mongodb::encoding::documents::{Row, event_id};
 
 /// The number of `char::MAX` characters that are appended to a prefix to form the upper bound of a prefix search. No
@@ -24,11 +24,19 @@ impl Operator {
         let mut commands = self.admin_commands();
         let (mut found, next) = match search {
             EventSearch::Ids(ids) => {
-                let ids = ids.iter().map(event_id).collect();
-                let found = commands
-                    .by_ids(self.db.connections.outbox().name(), ids, doc! {})
-                    .await?;
-                (rows(found)?, None)
+                let of_part = |part: Vec<Bson>| {
+                    let query = self.db.connections.query(doc! { "_id": { "$in": part } });
+                    query.then(without_large_bodies(limit))
+                };
+                let parts = id_parts(ids.iter().map(event_id).collect());
+                (
+                    rows(
+                        commands
+                            .fetch(parts.into_iter().map(of_part).collect())
+                            .await?,
+                    )?,
+                    None,
+                )
             }
             EventSearch::Prefix(prefix) => {
                 let first = |ids| {
@@ -36,6 +44,7 @@ impl Operator {
                         .connections
                         .query(doc! { "_id": ids })
                         .top(limit.max(1), doc! { "_id": 1 })
+                        .then(without_large_bodies(limit))
                 };
                 let queries = beginning_with(prefix).into_iter().map(first).collect();
                 (rows(commands.fetch(queries).await?)?, None)
@@ -47,7 +56,9 @@ impl Operator {
                     order: &["at", "n"],
                     direction: -1,
                 };
-                let page = self.page_of(vec![newest], &[], after, limit).await?;
+                let page = self
+                    .page_of(vec![newest], without_large_bodies(limit), after, limit)
+                    .await?;
                 (page.items, page.next)
             }
         };
@@ -58,6 +69,13 @@ impl Operator {
             .collect();
         Ok(Page { items, next })
     }
+}
+
+/// Returns the stage that leaves out the bodies that a query for `limit` events must not include.
+pub(super) fn without_large_bodies(limit: usize) -> Document {
+    let bytes = |field: &str| doc! { "$binarySize": { "$cond": [{ "$eq": [{ "$type": field }, "string"] }, field, ""] } };
+    let is_large = doc! { "$gt": [{ "$add": [bytes("$p"), bytes("$hd")] }, largest_body(limit)] };
+    doc! { "$set": { "p": { "$cond": [&is_large, "", "$p"] }, "hd": { "$cond": [&is_large, "$$REMOVE", "$hd"] } } }
 }
 
 /// Returns the `_id` ranges of the events whose id starts with `prefix`: one for string ids, and one for binary UUIDs

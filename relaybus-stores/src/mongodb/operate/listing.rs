@@ -16,6 +16,7 @@ use relaybus::store::{
 };
 
 use super::Operator;
+use super::events::without_large_bodies;
 use crate::mongodb::connection::commands::{Query, id_parts, rows};
 use crate::mongodb::dispatch::lease::document::epoch_of;
 use crate::mongodb::encoding::documents::{PARKED, Row, event_id, id_of};
@@ -148,7 +149,8 @@ impl Operator {
                     .db
                     .connections
                     .query(filter)
-                    .top(limit + 1 - events.len(), doc! { "_id": 1 });
+                    .top(limit + 1 - events.len(), doc! { "_id": 1 })
+                    .then(without_large_bodies(limit));
                 let mut found = rows(
                     self.db
                         .connections

@@ -25,7 +25,12 @@ impl Operator {
         limit: usize,
     ) -> Result<Page<Delivery>> {
         let Page { items, next } = self
-            .page_of(index_ranges(listing), &["p", "hd"], after, limit)
+            .page_of(
+                index_ranges(listing),
+                doc! { "$unset": ["p", "hd"] },
+                after,
+                limit,
+            )
             .await?;
         let items = self.deliveries(items).await?;
         Ok(Page { items, next })
@@ -44,7 +49,7 @@ impl Operator {
             direction: 1,
         };
         let Page { items, next } = self
-            .page_of(vec![parked], &["p", "hd"], after, limit)
+            .page_of(vec![parked], doc! { "$unset": ["p", "hd"] }, after, limit)
             .await?;
         let items = self.deliveries(items).await?;
         Ok(Page { items, next })

@@ -200,7 +200,9 @@ impl Operator {
             order: &["at", "n"],
             direction,
         };
-        let page = self.page_of(vec![by_age], &["p"], after, limit).await?;
+        let page = self
+            .page_of(vec![by_age], doc! { "$unset": ["p"] }, after, limit)
+            .await?;
         Ok(Page {
             items: page.items.into_iter().filter_map(summary).collect(),
             next: page.next,

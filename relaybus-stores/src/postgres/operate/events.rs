@@ -2,7 +2,9 @@
 //! bus generates increase over time.
 
 use relaybus::Result;
-use relaybus::store::operate::{COUNTED, EventSearch, Page, StoredEvent, invalid_cursor};
+use relaybus::store::operate::{
+    COUNTED, EventSearch, Page, StoredEvent, invalid_cursor, largest_body,
+};
 use sqlx::Row;
 use sqlx::postgres::PgRow;
 
@@ -40,12 +42,17 @@ pub(super) async fn search(
             )
         }
     };
-    let limit = limit.max(1);
-    let binds = binds.bind("limit", rows::bigint(limit.saturating_add(1)));
+    let (limit, is_paged) = (limit.max(1), matches!(search, EventSearch::Newest(_)));
+    let binds = binds
+        .bind(
+            "limit",
+            rows::bigint(limit.saturating_add(usize::from(is_paged))),
+        )
+        .bind("largest_body", largest_body(limit));
     let found = AdminQuery::new("read events", statement, binds)
         .fetch(&store.db.connections, read)
         .await?;
-    let has_more = matches!(search, EventSearch::Newest(_)) && found.len() > limit;
+    let has_more = found.len() > limit;
     let last = found.get(limit - 1).filter(|_| has_more);
     Ok(Page {
         next: last.map(|(id, _)| encode_cursor(id)),

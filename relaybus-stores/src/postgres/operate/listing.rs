@@ -3,6 +3,7 @@
 //! Lists are ordered by delivery number, which increases as deliveries are stored. Paging therefore never skips or
 //! repeats a delivery that exists for the whole time.
 
+use relaybus::store::operate::largest_body;
 use relaybus::store::{
     DeliveryCursor, DeliveryId, DeliveryPage, DeliveryQuery, DeliveryRecord, DeliveryStatus,
     EventPage, EventQuery, MAX_PAGE,
@@ -94,7 +95,8 @@ impl Operator {
                     .map_or_else(Vec::new, |after| encode_id(after.as_str())),
             )
             .bind("limit", i64::try_from(limit + 1).unwrap_or(i64::MAX))
-            .bind("type", query.event_type.as_ref().map(|name| name.as_str()));
+            .bind("type", query.event_type.as_ref().map(|name| name.as_str()))
+            .bind("largest_body", largest_body(limit));
         let rows = self
             .db
             .connections

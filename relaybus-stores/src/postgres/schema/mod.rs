@@ -281,6 +281,8 @@ pub(super) const REVISIONS: &[&[Step]] = &[
 /// The functions that complete deliveries by primary key, and the `_v2` variant of every completing function, which
 /// also compares the timeline: see `settle/complete`. They only save time, so they do not change the revision. The
 /// database stores their text, and no upgrade replaces that. Do not edit the files or the replacements.
+///
+/// The last statement adds the limits on source and nesting to the stored `publish` function, and keeps its attributes.
 pub(super) static OPTIONAL_FUNCTIONS: LazyLock<String> = LazyLock::new(|| {
     let general = include_str!("../sql/complete_function.sql").trim_ascii_end();
     let by_id = include_str!("../sql/complete_by_id_functions.sql").trim_ascii_end();
@@ -290,7 +292,8 @@ pub(super) static OPTIONAL_FUNCTIONS: LazyLock<String> = LazyLock::new(|| {
         .replace("}(handler_id", "_v2}(timeline integer, handler_id")
         .replace("IF NOT FOUND", &format!("IF {differs} OR NOT FOUND"))
         .replace("IF deleted <>", &format!("IF {differs} OR deleted <>"));
-    format!("{by_id};\n{variants}")
+    let limits = include_str!("../sql/publish_limits.sql").trim_ascii_end();
+    format!("{by_id};\n{variants};\n{limits}")
 });
 
 /// The objects for priorities, tenants and rate limits, which only `scheduling(true)` creates. They do not change the

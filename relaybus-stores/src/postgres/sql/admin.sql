@@ -29,6 +29,6 @@ WHERE d.dead AND d.id > :after AND (:handler::smallint IS NULL OR d.handler = :h
 ORDER BY d.id LIMIT :limit
 
 -- name: events_listed
--- binds: after limit type
-SELECT e.id, e.created_at, e.occurred_at, e.type, e.source, e.key, e.correlation_id, e.causation_id, e.headers, e.payload
+-- binds: after limit type largest_body
+SELECT e.id, e.created_at, e.occurred_at, e.type, e.source, e.key, e.correlation_id, e.causation_id, {>body}
 FROM {events} e WHERE e.id > :after AND (:type::text IS NULL OR e.type = :type) ORDER BY e.id LIMIT :limit

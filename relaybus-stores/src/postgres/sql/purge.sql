@@ -136,7 +136,9 @@ SELECT to_regclass(:table) IS NOT NULL, getdatabaseencoding()::text
 SELECT coalesce(has_function_privilege(to_regproc('{complete}'), 'EXECUTE'), false),
   EXISTS (SELECT 1 FROM pg_proc WHERE oid IN (to_regproc('{complete}'), to_regproc('{complete_by_id}'), to_regproc('{complete_v2}'), to_regproc('{publish}'))
     AND strpos(prosrc, '{deliveries}') = 0),
-  (to_regproc('{complete_by_id}') IS NULL OR to_regproc('{complete_by_ids}') IS NULL OR bool_or(v2 IS NULL))
+  (to_regproc('{complete_by_id}') IS NULL OR to_regproc('{complete_by_ids}') IS NULL OR bool_or(v2 IS NULL)
+    OR EXISTS (SELECT 1 FROM pg_proc WHERE oid = to_regproc('{publish}') AND pg_has_role(proowner, 'USAGE')
+      AND strpos(prosrc, 'octet_length(source)') = 0))
     AND current_setting('transaction_read_only') = 'off'
     AND EXISTS (SELECT 1 FROM pg_class WHERE oid = to_regclass('{deliveries}')
       AND pg_get_userbyid(relowner) = current_user AND has_schema_privilege(relnamespace, 'CREATE')),

@@ -196,11 +196,21 @@ WITH moved AS MATERIALIZED (
   WHERE o.sequence IS NULL
 ), {>delivery_columns}
 
+-- name: body
+-- The headers and the payload, unless they exceed `largest_body`.
+CASE WHEN {>is_small} THEN e.headers END AS headers, CASE WHEN {>is_small} THEN e.payload::text ELSE '' END AS payload
+
+-- name: is_small
+-- The stored size is checked first, because measuring a compressed value decompresses it.
+(:largest_body::int = 2147483647 OR pg_column_size(e.payload) <= :largest_body
+  AND octet_length(e.payload::text) + coalesce(octet_length(e.headers::text), 0) <= :largest_body)
+
 -- name: stored_event
-SELECT e.id, e.created_at, e.occurred_at, e.type, e.source, e.key, e.correlation_id, e.causation_id, e.headers, e.payload,
+SELECT e.id, e.created_at, e.occurred_at, e.type, e.source, e.key, e.correlation_id, e.causation_id, {>body},
   ARRAY(SELECT h.name FROM unnest(e.handlers) AS n(id) CROSS JOIN LATERAL (SELECT name FROM {handlers} WHERE id = n.id OFFSET 0) h) AS handlers
 
 -- name: events_by_id
+-- binds: ids limit largest_body
 {>stored_event} FROM {events} e WHERE e.id = ANY(:ids::bytea[]) LIMIT :limit
 
 -- name: event_keys
@@ -210,12 +220,13 @@ SELECT e.id, e.key FROM {events} e WHERE e.id = ANY(:ids::bytea[])
 -- Finds events in the given id ranges, and reads at most `counted` rows per range. An id that is not a UUID is stored
 -- with a leading zero byte, so such ids can lie at the low end of a range of UUIDs. The scan runs backwards, so that
 -- they cannot use up the row limit before it reaches the UUIDs.
--- binds: firsts lasts uuids counted limit
+-- binds: firsts lasts uuids counted limit largest_body
 {>stored_event} FROM unnest(:firsts::bytea[], :lasts::bytea[], :uuids::boolean[]) AS r(first, last, uuid)
 CROSS JOIN LATERAL (SELECT * FROM {events} f WHERE f.id BETWEEN r.first AND r.last ORDER BY f.id DESC LIMIT :counted) e
 WHERE (length(e.id) = 16) = r.uuid LIMIT :limit
 
 -- name: events_before
+-- binds: before limit largest_body
 {>stored_event} FROM {events} e WHERE e.id < :before ORDER BY e.id DESC LIMIT :limit
 
 -- name: open_sessions

@@ -47,7 +47,7 @@ const BINDS_PER_EVENT: usize = 13;
 
 /// A piece of a batch of events that is written in one round trip to SQLite.
 enum Chunk<'a> {
-    /// Events with newly generated ids, which cannot be duplicates.
+    /// Events that cannot be duplicates, usually because their ids are newly generated.
     Fresh(&'a [NewEvent]),
     /// An event whose id may already be stored, such as one from a broker.
     MaybeDuplicate(&'a NewEvent),
@@ -72,6 +72,11 @@ fn chunks(events: &[NewEvent]) -> impl Iterator<Item = Chunk<'_>> {
                 fresh => Chunk::Fresh(fresh),
             })
         })
+}
+
+/// Whether it pays to look up the event's id first. The statement for a possible duplicate copies the payload many times.
+fn is_large(event: &NewEvent) -> bool {
+    event.size() > 256 << 10
 }
 
 /// Whether an id conflict could reject the batch after some of its events have been written. Such a batch needs a
@@ -172,7 +177,13 @@ impl Publisher {
     ) -> Result<Appended> {
         let mut appended = Appended::default();
         let mut taken: Vec<usize> = Vec::new();
-        for chunk in chunks(&batch.events) {
+        for mut chunk in chunks(&batch.events) {
+            if let Chunk::MaybeDuplicate(event) = chunk
+                && is_large(event)
+                && !self.is_id_stored(connection, event).await?
+            {
+                chunk = Chunk::Fresh(std::slice::from_ref(event));
+            }
             let call = call_of(&self.db.sql, &chunk, batch, CallPosition::Middle);
             let outcomes = run(connection, call).await;
             let outcomes = outcomes.map_err(|error| self.append_error(error))?;
@@ -193,11 +204,38 @@ impl Publisher {
         }
     }
 
+    /// Takes the write lock, so that the result holds until the commit.
+    async fn is_id_stored(
+        &self,
+        connection: &mut SqliteConnection,
+        event: &NewEvent,
+    ) -> Result<bool> {
+        let binds = Binds::default()
+            .with("id", encode_id(event.envelope.id.as_str()))
+            .with(
+                "alias",
+                event.alias.as_ref().map(|alias| encode_id(alias.as_str())),
+            );
+        let outcomes = run(
+            connection,
+            Call::new(&self.db.sql.fixed.is_id_stored, binds),
+        )
+        .await;
+        Ok(first_row(&outcomes.map_err(|error| self.append_error(error))?).is_some())
+    }
+
     /// Writes a batch in its own transaction on the store's write connection. [`needs_savepoint`] must be false, so the
     /// batch is either a single event or has only newly generated ids. Returns `None`, with nothing written, if the
-    /// single event is a duplicate whose missing deliveries need a second statement. The caller then uses
-    /// [`Self::append_in`].
+    /// single event needs a second round trip, because it is large or is a duplicate that lacks deliveries. The caller
+    /// then uses [`Self::append_in`].
     pub(super) async fn append_at_once(&self, batch: &AppendBatch) -> Result<Option<Appended>> {
+        if batch
+            .events
+            .iter()
+            .any(|event| !event.fresh_id && is_large(event))
+        {
+            return Ok(None);
+        }
         let calls = calls_alone(&self.db.sql, batch);
         let results = self
             .db

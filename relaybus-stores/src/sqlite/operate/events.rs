@@ -1,6 +1,6 @@
 //! Admin queries that find events by id, by id prefix, or newest first.
 
-use relaybus::store::operate::{COUNTED, EventSearch, Page, StoredEvent};
+use relaybus::store::operate::{COUNTED, EventSearch, Page, StoredEvent, largest_body};
 use relaybus::{Result, event::EventId};
 use sqlx::Row;
 use sqlx::sqlite::SqliteRow;
@@ -29,6 +29,7 @@ pub(super) async fn events(
 
 async fn by_id(store: &Operator, ids: &[EventId], limit: usize) -> Result<Vec<StoredEvent>> {
     let binds = Binds::default()
+        .with("largest_body", i64::from(largest_body(limit)))
         .with("ids", id_list(ids.iter()))
         .with("limit", integer(limit));
     store
@@ -46,6 +47,7 @@ async fn by_prefix(store: &Operator, prefix: &str, limit: usize) -> Result<Vec<S
     let mut events = Vec::new();
     for (low, high, uuids) in ranges_of(prefix) {
         let binds = Binds::default()
+            .with("largest_body", i64::from(largest_body(limit)))
             .with("low", low)
             .with("high", high)
             .with("most", integer(limit).max(integer(COUNTED)))
@@ -80,6 +82,7 @@ fn ranges_of(prefix: &str) -> Vec<(Vec<u8>, Vec<u8>, bool)> {
 async fn newest(store: &Operator, after: Option<&str>, limit: usize) -> Result<Page<StoredEvent>> {
     let before = PageCursor::read(NEWEST, after)?.map_or(i64::MAX, |after| after.seq);
     let binds = Binds::default()
+        .with("largest_body", i64::from(largest_body(limit)))
         .with("seq", before)
         .with("limit", rows_for(limit));
     let read = |row: &SqliteRow| {

@@ -4,6 +4,7 @@
 //! never use them. Deliveries are paged by event sequence number and handler, which stay the same in every state.
 //! Paging therefore neither skips nor repeats a delivery that exists throughout.
 
+use relaybus::store::operate::largest_body;
 use relaybus::store::{
     DeliveryCursor, DeliveryId, DeliveryPage, DeliveryQuery, DeliveryRecord, DeliveryStatus,
     EventPage, EventQuery, LeaseToken, MAX_PAGE, lane_of,
@@ -91,7 +92,8 @@ impl Operator {
         let binds = Binds::default()
             .with("after", after)
             .with("limit", i64::try_from(limit + 1).unwrap_or(i64::MAX))
-            .with("type", event_type.map(|event_type| event_type.as_str()));
+            .with("type", event_type.map(|event_type| event_type.as_str()))
+            .with("largest_body", i64::from(largest_body(limit)));
         let events = self
             .db
             .connections

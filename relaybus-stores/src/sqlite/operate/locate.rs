@@ -6,7 +6,7 @@
 //! changes the due time of a delivery without a key must therefore raise its `claims` or set `moved`.
 
 use relaybus::store::DeliveryId;
-use relaybus::store::operate::{COUNTED, Chain, Count, Delivery, Located};
+use relaybus::store::operate::{COUNTED, Chain, Count, Delivery, Located, largest_body};
 use relaybus::{Result, event::EventId};
 use sqlx::Row;
 use sqlx::sqlite::SqliteRow;
@@ -18,7 +18,9 @@ use crate::sqlite::connection::call::{last_rows, rows};
 use crate::sqlite::encoding::args::{Binds, encode_id, integer};
 
 pub(super) async fn locate(store: &Operator, event: &EventId) -> Result<Option<Located>> {
-    let binds = Binds::default().with("id", encode_id(event.as_str()));
+    let binds = Binds::default()
+        .with("largest_body", i64::from(largest_body(1)))
+        .with("id", encode_id(event.as_str()));
     let outcomes = store
         .fetch_results(&store.db.sql.operate.locate_event, binds)
         .await?;

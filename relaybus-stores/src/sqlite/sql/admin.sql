@@ -2,8 +2,8 @@
 
 -- name: events
 -- A page of events in the order of their ids.
--- binds: after limit type
-SELECT e.id, e.created_at, e.occurred_at, e.type, e.source, e.key, e.correlation, e.causation, e.headers, e.payload
+-- binds: after limit type largest_body
+SELECT e.id, e.created_at, e.occurred_at, e.type, e.source, e.key, e.correlation, e.causation, {>body}
 FROM {events} e WHERE e.id > :after AND (:type IS NULL OR e.type = :type) ORDER BY e.id LIMIT :limit + 0;
 
 -- name: list

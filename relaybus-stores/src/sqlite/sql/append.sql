@@ -55,6 +55,11 @@ WHERE NOT EXISTS (SELECT 1 FROM {events} WHERE id IN (:rows.id, :alias) AND (:al
   OR type <> :rows.type AND type NOT IN (SELECT value FROM json_each(:other_names))));
 {/rows}{#commit}COMMIT;{/commit}
 
+-- name: is_id_stored
+-- The `DELETE` only takes the write lock.
+DELETE FROM {sessions} WHERE id = -1;
+SELECT 1 FROM {events} WHERE id IN (:id, :alias);
+
 -- name: begin_batch
 SAVEPOINT relaybus_append;
 

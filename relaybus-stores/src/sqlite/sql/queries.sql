@@ -186,8 +186,13 @@ SELECT {>delivery} FROM (
     AND {>is_no_marker}
   UNION {>from_dead} sought s CROSS JOIN {dead} d WHERE d.seq = s.seq AND d.handler = s.handler) {>with_event};
 
+-- name: body
+-- The headers and the payload, unless they exceed `largest_body`.
+CASE WHEN octet_length(e.headers) + octet_length(e.payload) <= :largest_body THEN e.headers ELSE '{}' END,
+  CASE WHEN octet_length(e.headers) + octet_length(e.payload) <= :largest_body THEN e.payload ELSE '' END
+
 -- name: event
-e.id, e.created_at, e.occurred_at, e.type, e.source, e.key, e.correlation, e.causation, e.headers, e.payload, e.seq,
+e.id, e.created_at, e.occurred_at, e.type, e.source, e.key, e.correlation, e.causation, {>body}, e.seq,
   (SELECT group_concat(value, char(10)) FROM json_each(e.handlers)) AS handlers
 
 -- name: events_by_id

@@ -23,7 +23,7 @@ pub(super) async fn an_oversized_event_is_rejected_permanently(setup: Setup) {
     for (subject, event, advice) in [
         (SUBJECT, too_large, "`max_payload`"),
         ("small", sized(99, 1000), "`max_msg_size`"),
-        (SUBJECT, long_header, "header size"),
+        (SUBJECT, long_header, "fixed limit of 64 KiB"),
     ] {
         let error = send_error(&sender, subject, &event).await;
         assert_error(&error, "NATS_UNENCODABLE_EVENT", advice);

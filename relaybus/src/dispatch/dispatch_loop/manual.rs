@@ -22,7 +22,7 @@ use crate::dispatch::shared::Shared;
 use crate::engine::Engine;
 use crate::error::{Error, Result};
 use crate::registry::States;
-use crate::store::with_marks;
+use crate::store::{EventStore, with_marks};
 use crate::task;
 
 /// The progress of one round of a manual run, which is one claim and the attempts of its deliveries.
@@ -45,15 +45,20 @@ pub(crate) enum Until {
     NothingDue,
 }
 
-/// The maximum number of rounds in a `drain`. It also limits consecutive claims that return nothing but report that
+/// The number of rounds that any `drain` may take. It also limits consecutive claims that return nothing but report that
 /// more deliveries may be due.
 const MAX_ROUNDS: usize = 10_000;
+/// A `drain` counts its backlog in this round: late enough that a short one never does, and early enough that a handler
+/// that multiplies its own events has not yet built a large backlog.
+const COUNTING_ROUND: usize = 100;
+/// The further rounds for each delivery of that backlog, which covers the events that its handler publishes.
+const ROUNDS_PER_DELIVERY: usize = 10;
 
 /// Runs rounds of due deliveries and returns the number of attempts that finished.
 ///
 /// # Errors
 /// Returns the store's error, a lifecycle error if the bus is stopping, or `RELAYBUS_DRAIN_INCOMPLETE` if deliveries
-/// are still due after [`MAX_ROUNDS`] rounds.
+/// are still due after more rounds than its backlog explains.
 pub(crate) async fn run_manually(
     engine: &Arc<Engine>,
     states: Arc<States>,
@@ -131,19 +136,30 @@ async fn run_to_the_end(
     shared: &Shared,
 ) -> Result<usize> {
     let mut ended = 0;
-    let batches = match until {
+    let mut batches = match until {
         Until::OneRound => 1,
         Until::NothingDue => MAX_ROUNDS,
     };
-    for number in 0..batches {
+    for number in 0.. {
+        if number == batches {
+            break;
+        }
         if number > 0
             && let Err(stopped) = shared.manual_runs.check_open()
         {
             dispatch_loop.close().await;
             return Err(stopped);
         }
-        let in_round = dispatch_loop.run_round().await;
-        match in_round {
+        let in_round = async {
+            if number == COUNTING_ROUND {
+                let backlog = dispatch_loop.engine.store.backlog().await?;
+                let unfinished: u64 = backlog.iter().map(|one| one.unfinished).sum();
+                let unfinished = usize::try_from(unfinished).unwrap_or(usize::MAX);
+                batches = batches.saturating_add(unfinished.saturating_mul(ROUNDS_PER_DELIVERY));
+            }
+            dispatch_loop.run_round().await
+        };
+        match in_round.await {
             Ok(0) => {
                 dispatch_loop.close().await;
                 return Ok(ended);

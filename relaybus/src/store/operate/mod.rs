@@ -18,6 +18,7 @@
 //!    first turn, and a running session from its next sweep at the latest. That turn returns the pauses in
 //!    [`Turn::paused`](super::Turn::paused). Pausing does not modify the waiting deliveries.
 
+pub(crate) mod bodies;
 mod count;
 mod database_problem;
 mod delivery;
@@ -27,6 +28,7 @@ mod queries;
 mod reports;
 mod step;
 
+pub use bodies::largest_body;
 pub use count::{COUNTED, Count, Counting};
 pub use database_problem::DatabaseProblem;
 #[doc(hidden)]
@@ -166,7 +168,7 @@ pub trait AdminStore: Send + Sync {
     /// [`Capabilities::completion_history`](super::Capabilities::completion_history).
     fn count_completed(&self) -> Answer<'_, u64>;
 
-    /// Returns up to `limit` events that match `search`.
+    /// Returns up to `limit` events that match `search`, without the bodies that exceed [`largest_body`].
     fn events<'a>(&'a self, search: EventSearch<'a>, limit: usize)
     -> Answer<'a, Page<StoredEvent>>;
 

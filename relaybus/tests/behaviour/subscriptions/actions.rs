@@ -355,7 +355,7 @@ async fn a_backfill_skips_events_whose_payloads_were_erased() {
     let done: ActionRecord = admin.actions(None, 1).await.unwrap().remove(0);
     assert_eq!((done.count, done.skipped), (1, 2));
     assert!(
-        done.outcome.ends_with("events, 2 erased events skipped"),
+        done.outcome.contains("events, 2 erased events skipped"),
         "{done:?}"
     );
 
@@ -428,4 +428,39 @@ fn unsubscribe_and_backfill_actions_deserialize_without_their_optional_fields() 
         unsubscribe(None, false)
     );
     assert_eq!(read(r#"{"do":"backfill","handler":"h"}"#), backfill("h"));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_backfill_after_a_purge_says_from_when_events_exist() {
+    let service = Service::new();
+    let api = service.api();
+    for number in 0..14 {
+        api.publish_detached(placed("k", number)).await.unwrap();
+        pass(secs(86_399)).await;
+    }
+    let purge = Action::Purge {
+        completed: Some(secs(7 * 86_400)),
+        dead: None,
+    };
+    service.act(purge).await.unwrap();
+    let log = crate::kit::Logged::up_to(tracing::Level::INFO);
+    let handler = recording("h", &[PLACED]).0.backfill(Backfill::All);
+    let worker = service.builder().handler(handler).build().unwrap();
+    assert_eq!(worker.drain().await.unwrap(), 7);
+    let outcome: String = api
+        .admin()
+        .actions(None, 1)
+        .await
+        .unwrap()
+        .remove(0)
+        .outcome;
+    let expected =
+        "7 deliveries added after scanning 7 events, and none of its types exists from before";
+    assert!(outcome.starts_with(expected), "{outcome}");
+    assert_eq!(log.with(&outcome).len(), 1);
+    let warnings: Vec<String> = api.admin().plan(backfill("h")).await.unwrap().warnings;
+    assert!(
+        warnings[0].starts_with("Retention keeps finished events since"),
+        "{warnings:?}"
+    );
 }

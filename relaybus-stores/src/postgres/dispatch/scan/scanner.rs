@@ -353,11 +353,9 @@ impl Scanner {
     }
 
     /// Whether another cycle must follow to claim the keys whose run has ended (`freed`). A sweep cycle does not claim
-    /// these keys directly. If their handler has a low-water mark, the sweep's scan can miss them too, because it skips
-    /// the keyed deliveries that earlier sweeps have seen.
+    /// these keys directly, and its scan may have passed them already or skip them because of a low-water mark.
     pub(crate) fn has_skipped_keys(&self) -> bool {
-        let is_marked = |&(handler, _): &(usize, i64)| self.handlers[handler].mark.is_some();
-        self.last == Pass::Sweep && self.freed.keys().any(is_marked)
+        self.last == Pass::Sweep && !self.freed.is_empty()
     }
 
     /// Moves the cursor back before an unkeyed delivery that was released with its due time unchanged, so that the next

@@ -2,7 +2,7 @@
 //! flattened, and what must hold together merged. A comparison then needs to know nothing of the
 //! many ways to write the same.
 
-use std::collections::BTreeSet;
+use std::collections::HashMap;
 
 use percent_encoding::percent_decode_str;
 use serde_json::{Map, Value, json};
@@ -11,6 +11,11 @@ use super::shape::{Alternative, List, Number, Object, Rules, both};
 
 /// References that lead to references only: more than anybody writes.
 const MAX_REFERENCES: usize = 64;
+/// The most combinations that are merged. Each flattened enum multiplies them.
+const MAX_COMBINATIONS: usize = 4_096;
+
+/// The alternatives of the references that have been followed.
+type Followed = HashMap<String, Vec<Alternative>>;
 
 /// Keywords that say nothing about values.
 const NOTES: [&str; 15] = [
@@ -50,10 +55,10 @@ const PLAIN: [&str; 4] = ["const", "enum", "required", "dependentRequired"];
 
 /// The alternatives of a schema inside `root`; none when no value fits.
 pub(super) fn alternatives(schema: &Value, root: &Value) -> Vec<Alternative> {
-    within(schema, root, 0)
+    within(schema, root, 0, &mut Followed::new())
 }
 
-fn within(schema: &Value, root: &Value, depth: usize) -> Vec<Alternative> {
+fn within(schema: &Value, root: &Value, depth: usize, followed: &mut Followed) -> Vec<Alternative> {
     let map = match schema {
         Value::Object(map) => map,
         Value::Bool(false) => return Vec::new(),
@@ -63,48 +68,43 @@ fn within(schema: &Value, root: &Value, depth: usize) -> Vec<Alternative> {
         || map.keys().any(|key| OPAQUE.contains(&key.as_str()))
         || has_unknown_not(map)
     {
-        return vec![Alternative::Opaque(spelled_out(
-            schema,
-            root,
-            &mut BTreeSet::new(),
-        ))];
+        return vec![Alternative::Opaque(spelled_out(schema, root))];
     }
     let mut parts = vec![own(map)];
     if let Some(Value::String(reference)) = map.get("$ref") {
-        let target = resolve(reference, root).map(|target| within(target, root, depth + 1));
-        parts.push(
-            target.unwrap_or_else(|| vec![Alternative::Opaque(json!({ "$ref": reference }))]),
-        );
+        if !followed.contains_key(reference) {
+            let found = match resolve(reference, root) {
+                Some(target) => within(target, root, depth + 1, followed),
+                None => vec![Alternative::Opaque(json!({ "$ref": reference }))],
+            };
+            followed.insert(reference.clone(), found);
+        }
+        parts.push(followed[reference].clone());
     }
     parts.extend(
         items_of(map, "allOf")
             .iter()
-            .map(|part| within(part, root, depth + 1)),
+            .map(|part| within(part, root, depth + 1, followed)),
     );
     for key in ["anyOf", "oneOf"]
         .into_iter()
         .filter(|key| map.contains_key(*key))
     {
-        parts.push(
-            items_of(map, key)
-                .iter()
-                .flat_map(|part| within(part, root, depth + 1))
-                .collect(),
-        );
+        let mut union: Vec<Alternative> = Vec::new();
+        for part in items_of(map, key) {
+            let mut found = within(part, root, depth + 1, followed);
+            found.retain(|one| !union.contains(one));
+            union.append(&mut found);
+        }
+        parts.push(union);
     }
     parts.retain(|part| *part != [Alternative::Anything]);
     // What must hold together with a rule that cannot be followed is compared with it.
-    if parts.len() > 1
-        && parts
-            .iter()
-            .flatten()
-            .any(|part| matches!(part, Alternative::Opaque(_)))
+    let is_opaque = |part: &Alternative| matches!(part, Alternative::Opaque(_));
+    let combinations = parts.iter().map(Vec::len).fold(1, usize::saturating_mul);
+    if parts.len() > 1 && (combinations > MAX_COMBINATIONS || parts.iter().flatten().any(is_opaque))
     {
-        return vec![Alternative::Opaque(spelled_out(
-            schema,
-            root,
-            &mut BTreeSet::new(),
-        ))];
+        return vec![Alternative::Opaque(spelled_out(schema, root))];
     }
     parts
         .into_iter()
@@ -290,31 +290,52 @@ fn object(map: &Map<String, Value>) -> Object {
 }
 
 /// A schema as it is compared where it cannot be followed: without notes, and with the schemas that
-/// it refers to, each at its first mention.
-fn spelled_out(schema: &Value, root: &Value, known: &mut BTreeSet<String>) -> Value {
+/// it refers to, in the order of their first mention.
+fn spelled_out(schema: &Value, root: &Value) -> Value {
+    let mut references = References {
+        root,
+        schemas: vec![schema],
+        numbers: HashMap::new(),
+    };
+    let mut spelled: Vec<Value> = Vec::new();
+    while let Some(next) = references.schemas.get(spelled.len()) {
+        spelled.push(numbered(next, &mut references));
+    }
+    Value::Array(spelled)
+}
+
+/// The schemas that [`spelled_out`] has met, and the place of each among them.
+struct References<'r> {
+    root: &'r Value,
+    schemas: Vec<&'r Value>,
+    numbers: HashMap<&'r str, usize>,
+}
+
+/// A schema without notes, and with numbers for its references.
+fn numbered<'r>(schema: &'r Value, known: &mut References<'r>) -> Value {
     let map = match schema {
         Value::Object(map) => map,
         Value::Array(items) => {
-            return items
-                .iter()
-                .map(|item| spelled_out(item, root, known))
-                .collect();
+            return items.iter().map(|item| numbered(item, known)).collect();
         }
         _ => return schema.clone(),
     };
     let mut spelled = Map::new();
     for (key, value) in map.iter().filter(|(key, _)| !NOTES.contains(&key.as_str())) {
         let value = match value {
-            Value::String(reference) if key == "$ref" && known.insert(reference.clone()) => {
-                resolve(reference, root)
-                    .map_or_else(|| value.clone(), |target| spelled_out(target, root, known))
-            }
+            Value::String(reference) if key == "$ref" => match resolve(reference, known.root) {
+                Some(target) => json!(*known.numbers.entry(reference).or_insert_with(|| {
+                    known.schemas.push(target);
+                    known.schemas.len()
+                })),
+                None => value.clone(),
+            },
             Value::Object(members) if NAMED.contains(&key.as_str()) => members
                 .iter()
-                .map(|(name, schema)| (name.clone(), spelled_out(schema, root, known)))
+                .map(|(name, schema)| (name.clone(), numbered(schema, known)))
                 .collect(),
             _ if PLAIN.contains(&key.as_str()) => value.clone(),
-            _ => spelled_out(value, root, known),
+            _ => numbered(value, known),
         };
         spelled.insert(key.clone(), value);
     }

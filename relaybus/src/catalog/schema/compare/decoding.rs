@@ -20,12 +20,19 @@ pub fn decoding_problems<C: DescribedCatalog>() -> Vec<String> {
     for event in described::<C>() {
         let snapshot = event.snapshot();
         let title = title(event.meta.event_type, &snapshot);
-        let unreadable: BTreeSet<String> =
-            Walk::compare(Direction::OldToNew, &snapshot.writes, &snapshot.reads)
-                .into_iter()
-                .filter(|finding| finding.severity == Severity::Breaking)
-                .map(|finding| subject(&finding.path))
-                .collect();
+        let Some(findings) = Walk::compare(Direction::OldToNew, &snapshot.writes, &snapshot.reads)
+        else {
+            problems.push(format!(
+                "{title}: the payload {}: simplify its type",
+                Walk::limits()
+            ));
+            continue;
+        };
+        let unreadable: BTreeSet<String> = findings
+            .into_iter()
+            .filter(|finding| finding.severity == Severity::Breaking)
+            .map(|finding| subject(&finding.path))
+            .collect();
         problems.extend(unreadable.iter().map(|place| {
             format!(
                 "{title}: the event cannot decode everything that it writes for {place}: make its serde attributes \

@@ -240,17 +240,11 @@ fn compare_keys(old: &EventSnapshot, new: &EventSnapshot) -> Option<Break> {
 }
 
 fn compare_payloads(event: &str, old: &EventSnapshot, new: &EventSnapshot) -> Vec<Change> {
-    // What is stored may be older than the contract before this one: whatever that had to read.
-    let stored = Walk::compare(Direction::OldToNew, &old.reads, &new.reads);
-    let mut deployed = Walk::compare(Direction::NewToDeployed, &new.writes, &old.reads);
-    // A type whose two sides do not fit each other, a field that is left out and must be there, has
-    // not changed by that.
-    let before = Walk::compare(Direction::NewToDeployed, &old.writes, &old.reads);
-    deployed.retain(|finding| !before.contains(finding));
-    let mut found = Vec::new();
-    for finding in stored.into_iter().chain(deployed) {
-        add(&mut found, finding);
+    // An unchanged payload needs no comparison, however complex it is.
+    if (&old.reads, &old.writes) == (&new.reads, &new.writes) {
+        return Vec::new();
     }
+    let mut found = findings(old, new).unwrap_or_else(|| vec![Walk::too_complex()]);
     found.sort_by(|a, b| (&a.path, &a.what).cmp(&(&b.path, &b.what)));
     found
         .into_iter()
@@ -271,6 +265,21 @@ fn compare_payloads(event: &str, old: &EventSnapshot, new: &EventSnapshot) -> Ve
             },
         )
         .collect()
+}
+
+fn findings(old: &EventSnapshot, new: &EventSnapshot) -> Option<Vec<Finding>> {
+    // What is stored may be older than the contract before this one: whatever that had to read.
+    let stored = Walk::compare(Direction::OldToNew, &old.reads, &new.reads)?;
+    let mut deployed = Walk::compare(Direction::NewToDeployed, &new.writes, &old.reads)?;
+    // A type whose two sides do not fit each other, a field that is left out and must be there, has
+    // not changed by that.
+    let before = Walk::compare(Direction::NewToDeployed, &old.writes, &old.reads)?;
+    deployed.retain(|finding| !before.contains(finding));
+    let mut found = Vec::new();
+    for finding in stored.into_iter().chain(deployed) {
+        add(&mut found, finding);
+    }
+    Some(found)
 }
 
 /// Adds a finding: the same change may concern both directions, and be met in several variants.

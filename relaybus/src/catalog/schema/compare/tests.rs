@@ -842,3 +842,56 @@ fn types_that_are_used_everywhere_are_compared_once() {
     other["$defs"]["L40"] = int("int8");
     assert!(said(&deep, &other).len() >= 200, "a difference ends");
 }
+
+/// A payload of `levels` types. `level` makes each from a reference to the next, and the last is `leaf`.
+fn chain(levels: usize, leaf: &str, level: impl Fn(Value) -> Value) -> Value {
+    let next = |number: usize| json!({ "$ref": format!("#/$defs/T{number}") });
+    let mut types: serde_json::Map<String, Value> = (0..levels)
+        .map(|number| (format!("T{number}"), level(next(number + 1))))
+        .collect();
+    types.insert(format!("T{levels}"), json!({ "type": leaf }));
+    let mut payload = a(next(0));
+    payload["$defs"] = Value::Object(types);
+    payload
+}
+
+#[test]
+fn nested_untagged_enums_are_compared_within_the_limit_on_work() {
+    let structs = |next: Value| {
+        let variant = |name: &str| json!({ "type": "object", "properties": { "a": next, name: text() }, "required": ["a", name] });
+        json!({ "anyOf": [variant("x"), variant("y"), variant("z")] })
+    };
+    let newtypes = |next: Value| json!({ "anyOf": [next, next, { "type": "null" }] });
+    for (levels, level) in [(40, &structs as &dyn Fn(Value) -> Value), (30, &newtypes)] {
+        let old = chain(levels, "string", level);
+        let mut extended = old.clone();
+        extended["properties"]["b"] = text();
+        assert_eq!(
+            said(&old, &extended),
+            ["compatible: the optional field `b` was added"]
+        );
+        let changed = said(&old, &chain(levels, "boolean", level));
+        assert!(
+            changed[0].starts_with("breaking") && !changed[0].contains("limit"),
+            "{changed:?}"
+        );
+    }
+}
+
+#[test]
+fn a_change_in_a_very_long_chain_of_types_names_the_limit() {
+    let (old, new) = (chain(3_000, "string", a), chain(3_000, "boolean", a));
+    assert_eq!(said(&old, &old), [""; 0]);
+    assert_eq!(
+        said(&old, &new),
+        [
+            "breaking D: the payload changed, and exceeds the limit of 200 nested types or 200000 comparisons"
+        ]
+    );
+    let opaque = |next: Value| json!({ "if": true, "then": next });
+    let changed = said(
+        &chain(3_000, "string", opaque),
+        &chain(3_000, "boolean", opaque),
+    );
+    assert!(changed[0].contains("cannot analyze"), "{changed:?}");
+}

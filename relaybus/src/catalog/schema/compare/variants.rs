@@ -69,15 +69,16 @@ impl Walk<'_> {
         let same = reads
             .iter()
             .find(|(_, other)| *tag != Tag::None && other == tag);
+        let is_untagged_match =
+            |(wanted, other): &(&Object, Tag)| *other == Tag::None && self.reads(given, wanted);
+        if same.is_none() && reads.iter().any(is_untagged_match) {
+            return;
+        }
         match (same, tag) {
             (Some((wanted, _)), Tag::Field(value)) => {
                 self.object(&format!("{path}<{value}>"), given, wanted)
             }
             (Some((wanted, _)), _) => self.object(path, given, wanted),
-            (None, _)
-                if reads
-                    .iter()
-                    .any(|(wanted, other)| *other == Tag::None && self.reads(given, wanted)) => {}
             (None, Tag::Field(name) | Tag::Name(name)) => {
                 self.case(path, &format!("the variant `{name}`"))
             }

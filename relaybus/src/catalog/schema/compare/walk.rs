@@ -1,7 +1,7 @@
 //! Whether every value that one side writes is one that the other side reads, and where it is
 //! not, what changed.
 
-use std::collections::HashSet;
+use std::collections::{HashMap, HashSet};
 
 use serde_json::Value;
 
@@ -38,6 +38,12 @@ const NOT_DECODED_SENT: &str = "consumers of this version cannot decode the even
 
 /// Most findings of a comparison: a type that is used in many places may differ in all of them.
 const MOST: usize = 200;
+/// The longest path of different types that a comparison follows. It recurses along that path.
+const MAX_DEPTH: usize = 200;
+/// The most pairs of schemas that a comparison examines.
+const MAX_STEPS: usize = 200_000;
+
+type Pair = (String, String);
 
 /// A comparison of one writer with one reader, in one direction.
 pub(super) struct Walk<'s> {
@@ -45,37 +51,57 @@ pub(super) struct Walk<'s> {
     pub(super) writer: &'s Value,
     pub(super) reader: &'s Value,
     /// Pairs that are being compared: types may contain themselves.
-    open: HashSet<(String, String)>,
+    open: HashSet<Pair>,
     /// Pairs about which there is nothing to say: types are used in many places.
-    fine: HashSet<(String, String)>,
+    fine: HashSet<Pair>,
+    /// Whether the reader's object reads the writer's, for the pairs that a trial has decided.
+    verdicts: HashMap<Pair, bool>,
+    /// The entries of `fine` and `verdicts` that hold only if some open pair turns out to be fine.
+    provisional: Vec<Pair>,
+    /// How often a result has relied on an open pair.
+    assumptions: usize,
+    depth: usize,
+    steps: usize,
     pub(super) found: Vec<Finding>,
 }
 
 impl<'s> Walk<'s> {
-    /// Compares what `writer` writes with what `reader` reads, from the payload on.
+    /// Compares what `writer` writes with what `reader` reads, from the payload on. Returns `None` if that exceeds
+    /// [`MAX_DEPTH`] or [`MAX_STEPS`].
     pub(super) fn compare(
         direction: Direction,
         writer: &'s Value,
         reader: &'s Value,
-    ) -> Vec<Finding> {
-        let mut walk = Self::new(direction, writer, reader, HashSet::new());
-        walk.node("", writer, reader);
-        walk.found
-    }
-
-    fn new(
-        direction: Direction,
-        writer: &'s Value,
-        reader: &'s Value,
-        open: HashSet<(String, String)>,
-    ) -> Self {
-        Self {
+    ) -> Option<Vec<Finding>> {
+        let mut walk = Self {
             direction,
             writer,
             reader,
-            open,
+            open: HashSet::new(),
             fine: HashSet::new(),
+            verdicts: HashMap::new(),
+            provisional: Vec::new(),
+            assumptions: 0,
+            depth: 0,
+            steps: 0,
             found: Vec::new(),
+        };
+        walk.node("", writer, reader);
+        (walk.steps <= MAX_STEPS).then_some(walk.found)
+    }
+
+    pub(super) fn limits() -> String {
+        format!("exceeds the limit of {MAX_DEPTH} nested types or {MAX_STEPS} comparisons")
+    }
+
+    /// The result for payloads that [`Self::compare`] has given up on.
+    pub(super) fn too_complex() -> Finding {
+        let why = "this check cannot tell whether they can decode the events: simplify the type, or review the change by hand";
+        Finding {
+            path: String::new(),
+            what: format!("the payload changed, and {}", Self::limits()),
+            severity: Severity::Breaking,
+            affects: vec![(Audience::DeployedConsumers, why.to_owned())],
         }
     }
 
@@ -138,21 +164,45 @@ impl<'s> Walk<'s> {
     }
 
     pub(super) fn node(&mut self, path: &str, writer: &Value, reader: &Value) {
-        let pair = (writer.to_string(), reader.to_string());
-        if self.found.len() >= MOST || self.fine.contains(&pair) || !self.open.insert(pair.clone())
-        {
+        if self.depth >= MAX_DEPTH {
+            self.steps = usize::MAX;
+        }
+        if self.found.len() >= MOST || self.steps > MAX_STEPS {
             return;
         }
-        let before = self.found.len();
-        let (writes, reads) = (
-            alternatives(writer, self.writer),
-            alternatives(reader, self.reader),
-        );
-        self.kinds(path, &writes, &reads);
-        self.open.remove(&pair);
-        if self.found.len() == before {
+        self.steps += 1;
+        let pair = (writer.to_string(), reader.to_string());
+        if self.fine.contains(&pair) {
+            return self.rely_on_remembered();
+        }
+        let (found, assumptions) = (self.found.len(), self.assumptions);
+        let is_compared = self.unless_open(&pair, |walk| {
+            let writes = alternatives(writer, walk.writer);
+            let reads = alternatives(reader, walk.reader);
+            walk.depth += 1;
+            walk.kinds(path, &writes, &reads);
+            walk.depth -= 1;
+        });
+        if is_compared && self.found.len() == found {
+            self.provisional
+                .extend((self.assumptions > assumptions).then(|| pair.clone()));
             self.fine.insert(pair);
         }
+    }
+
+    /// Runs `compare`, unless the pair is already being compared. It is then assumed to be fine.
+    fn unless_open(&mut self, pair: &Pair, compare: impl FnOnce(&mut Self)) -> bool {
+        if !self.open.insert(pair.clone()) {
+            self.assumptions += 1;
+            return false;
+        }
+        compare(self);
+        self.open.remove(pair)
+    }
+
+    /// A remembered result may be provisional, and then so is whatever uses it.
+    fn rely_on_remembered(&mut self) {
+        self.assumptions += usize::from(!self.provisional.is_empty());
     }
 
     fn kinds(&mut self, path: &str, writes: &[Alternative], reads: &[Alternative]) {
@@ -231,11 +281,16 @@ impl<'s> Walk<'s> {
     }
 
     /// What would be found, without finding it.
-    fn trial(&self, work: impl FnOnce(&mut Walk<'s>)) -> Vec<Finding> {
-        let mut trial = Walk::new(self.direction, self.writer, self.reader, self.open.clone());
-        trial.fine.clone_from(&self.fine);
-        work(&mut trial);
-        trial.found
+    fn trial(&mut self, work: impl FnOnce(&mut Self)) -> Vec<Finding> {
+        let (found, provisional) = (std::mem::take(&mut self.found), self.provisional.len());
+        work(self);
+        if !self.found.is_empty() {
+            for pair in self.provisional.split_off(provisional) {
+                self.fine.remove(&pair);
+                self.verdicts.remove(&pair);
+            }
+        }
+        std::mem::replace(&mut self.found, found)
     }
 
     fn values(&mut self, path: &str, values: &[Value], reads: &[Alternative]) {
@@ -353,17 +408,24 @@ impl<'s> Walk<'s> {
     /// Compares two objects, once: a type may be a part of itself.
     pub(super) fn object(&mut self, path: &str, writer: &Object, reader: &Object) {
         let pair = (format!("{writer:?}"), format!("{reader:?}"));
-        if self.open.insert(pair.clone()) {
-            self.fields(path, writer, reader);
-            self.open.remove(&pair);
-        }
+        self.unless_open(&pair, |walk| walk.fields(path, writer, reader));
     }
 
     /// Whether the reader would read it, with nothing to say about it.
-    pub(super) fn reads(&self, given: &Object, wanted: &Object) -> bool {
+    pub(super) fn reads(&mut self, given: &Object, wanted: &Object) -> bool {
+        let pair = (format!("{given:?}"), format!("{wanted:?}"));
+        if let Some(&reads) = self.verdicts.get(&pair) {
+            self.rely_on_remembered();
+            return reads;
+        }
+        let assumptions = self.assumptions;
         let found = self.trial(|walk| walk.object("", given, wanted));
-        found
+        let reads = found
             .iter()
-            .all(|finding| finding.severity == Severity::Compatible)
+            .all(|finding| finding.severity == Severity::Compatible);
+        self.provisional
+            .extend((reads && self.assumptions > assumptions).then(|| pair.clone()));
+        self.verdicts.insert(pair, reads);
+        reads
     }
 }

@@ -1,19 +1,41 @@
-//! Detects floats that JSON cannot represent. `serde_json` writes NaN and infinity as `null`, so without this check the
-//! handler would receive `None`, or fail to decode the event long after it was published.
+//! Walks a value without producing output, to find what its JSON would not preserve.
 //!
-//! The check runs only for payloads that contain `null`. It walks the value without producing output.
+//! `serde_json` writes NaN and infinity as `null`, so the handler would receive `None`, or fail to decode the event long
+//! after it was published. It also writes different values, such as `None` and `Some(None)`, in the same way.
 
+use std::cell::Cell;
 use std::fmt;
 
 use serde::ser::{self, Serialize, Serializer};
 
+use crate::event::fnv1a;
+
 /// Whether every float in `value` is finite.
 pub(super) fn is_finite<T: Serialize>(value: &T) -> bool {
-    !matches!(value.serialize(Finder), Err(Found::NotFinite))
+    !matches!(
+        value.serialize(Finder(&Cell::new(0))),
+        Err(Found::NotFinite)
+    )
+}
+
+/// Returns a hash of the kinds of values that `value` consists of, in any order.
+pub(super) fn shape_of<T: Serialize>(value: &T) -> Option<u64> {
+    let shape = Cell::new(0);
+    value.serialize(Finder(&shape)).ok().map(|()| shape.get())
 }
 
 #[derive(Clone, Copy)]
-struct Finder;
+struct Finder<'a>(&'a Cell<u64>);
+
+impl Finder<'_> {
+    /// Adds a kind of value to the shape, which only debug builds compare.
+    fn meets(self, kind: &str) -> Self {
+        if cfg!(debug_assertions) {
+            self.0.set(self.0.get().wrapping_add(fnv1a(kind)));
+        }
+        self
+    }
+}
 
 /// Why the search ended early.
 #[derive(Debug)]
@@ -51,6 +73,7 @@ fn check(float: f64) -> Answer {
 macro_rules! nothing_in {
     ($($name:ident($($type:ty),*))*) => {
         $(fn $name(self $(, _: $type)*) -> Answer {
+            self.meets(stringify!($name));
             Ok(())
         })*
     };
@@ -60,12 +83,12 @@ macro_rules! nothing_in {
 macro_rules! look_into {
     ($($name:ident($($type:ty),*))*) => {
         $(fn $name(self $(, _: $type)*) -> Answer<Self> {
-            Ok(self)
+            Ok(self.meets(stringify!($name)))
         })*
     };
 }
 
-impl Serializer for Finder {
+impl Serializer for Finder<'_> {
     type Ok = ();
     type Error = Found;
     type SerializeSeq = Self;
@@ -90,19 +113,25 @@ impl Serializer for Finder {
     }
 
     fn serialize_f32(self, value: f32) -> Answer {
+        self.meets("f32");
         check(value.into())
     }
 
     fn serialize_f64(self, value: f64) -> Answer {
+        self.meets("f64");
         check(value)
     }
 
     fn serialize_some<T: Serialize + ?Sized>(self, value: &T) -> Answer {
-        value.serialize(self)
+        value.serialize(self.meets("some"))
     }
 
-    fn serialize_newtype_struct<T: Serialize + ?Sized>(self, _: &'static str, value: &T) -> Answer {
-        value.serialize(self)
+    fn serialize_newtype_struct<T: Serialize + ?Sized>(
+        self,
+        name: &'static str,
+        value: &T,
+    ) -> Answer {
+        value.serialize(self.meets(name))
     }
 
     fn serialize_newtype_variant<T: Serialize + ?Sized>(
@@ -116,13 +145,13 @@ impl Serializer for Finder {
     }
 
     fn collect_str<T: fmt::Display + ?Sized>(self, _: &T) -> Answer {
-        Ok(())
+        self.serialize_str("")
     }
 }
 
 macro_rules! elements {
     ($($kind:ident $element:ident $(($field_name:ty))?)*) => {
-        $(impl ser::$kind for Finder {
+        $(impl ser::$kind for Finder<'_> {
             type Ok = ();
             type Error = Found;
 
@@ -146,7 +175,7 @@ elements! {
     SerializeStructVariant serialize_field(&'static str)
 }
 
-impl ser::SerializeMap for Finder {
+impl ser::SerializeMap for Finder<'_> {
     type Ok = ();
     type Error = Found;
 
