@@ -107,7 +107,7 @@ async fn write(path: &Path, time: Duration, hold: Duration) -> Result<(), BoxErr
             longest_wait_ms: longest.as_secs_f64() * 1e3
         })?
     );
-    bus.store().close().await?;
+    bus.store().parts().backend.close().await?;
     Ok(())
 }
 
@@ -215,7 +215,7 @@ pub(crate) fn fairness(time: Duration) -> Outcome {
         runtime()?.block_on(async {
             let store = crate::sqlite::builder(&path).build().await?;
             store.setup().await?;
-            store.close().await
+            store.parts().backend.close().await
         })?;
         let mut writers = (0..8)
             .map(|_| Started::new(role, &path, time))

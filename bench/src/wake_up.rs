@@ -86,7 +86,7 @@ pub(crate) async fn publish(path: &Path, time: Duration) -> Result<(), BoxError>
         tokio::time::sleep(INTERVAL).await;
     }
     println!("null");
-    Ok(bus.store().close().await?)
+    Ok(bus.store().parts().backend.close().await?)
 }
 
 async fn bus(path: &Path) -> Result<RelayBus<SqliteStore>, BoxError> {

@@ -5,8 +5,6 @@
 #![cfg_attr(docsrs, feature(doc_cfg))]
 
 #[cfg(any(feature = "mongodb-any-bson", feature = "postgres", feature = "sqlite"))]
-mod admin_store;
-#[cfg(any(feature = "mongodb-any-bson", feature = "postgres", feature = "sqlite"))]
 mod background;
 #[cfg(any(feature = "mongodb-any-bson", feature = "postgres", feature = "sqlite"))]
 mod ids;

@@ -27,7 +27,7 @@
 use std::pin::Pin;
 use std::task::{Context, Poll};
 
-/// Instantiates `RelayBusBuilder::build` for a store, and with it `AnyStore::new` and all of the store's operations. The
+/// Instantiates `RelayBusBuilder::build` for a store, and with it `AnyStore::new` and all of the store's `EventStore` methods. The
 /// compiler generates the code even for an unused static, and the linker discards it if the application does not need it.
 macro_rules! precompile {
     ($store:ty) => {

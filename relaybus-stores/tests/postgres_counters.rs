@@ -116,7 +116,12 @@ async fn publish(
 ) -> (f64, f64, f64, f64) {
     // Warm up, so that the connections prepare their statements.
     for n in 0..8 {
-        store.append_alone(&batch(1_000_000 + n)).await.unwrap();
+        store
+            .parts()
+            .outbox
+            .append_alone(&batch(1_000_000 + n))
+            .await
+            .unwrap();
     }
     let mut least = f64::INFINITY;
     let mut events = 0;
@@ -127,7 +132,7 @@ async fn publish(
         for n in 0..calls {
             let batch = batch(round * calls + n);
             events += batch.events.len();
-            store.append_alone(&batch).await.unwrap();
+            store.parts().outbox.append_alone(&batch).await.unwrap();
         }
         least = least.min(wal(watch).await - start);
     }
@@ -188,7 +193,7 @@ async fn round(budgets: &mut Budgets) -> bool {
     for (name, limit) in [("200", 200), ("10", 10)] {
         dispatching(&store, &proxy, &mut watch, budgets, counts_wal, name, limit).await;
     }
-    store.close().await.unwrap();
+    store.parts().backend.close().await.unwrap();
     rows(&mut watch, &schema.name, budgets).await;
     main_job(budgets).await;
     busy_pool(budgets).await;
@@ -286,7 +291,7 @@ async fn busy_pool(budgets: &mut Budgets) {
         open.push(store.begin(&defaults).await.unwrap());
     }
     drop(open);
-    store.close().await.unwrap();
+    store.parts().backend.close().await.unwrap();
 }
 
 /// A pool with sqlx's defaults, which test a connection both when it is taken and when it returns.

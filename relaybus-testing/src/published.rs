@@ -77,9 +77,7 @@ pub async fn published<E: Event>(bus: &RelayBus<impl EventStore>) -> Vec<Envelop
 
 /// The place of each event in the order of storing.
 async fn stored_order(store: &impl EventStore) -> relaybus::Result<HashMap<EventId, usize>> {
-    let Some(store) = store.operate() else {
-        return Ok(HashMap::new());
-    };
+    let store = &*store.parts().admin;
     let (mut events, mut after): (Vec<(Timestamp, EventId)>, Option<String>) = (Vec::new(), None);
     loop {
         let page = store

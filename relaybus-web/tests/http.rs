@@ -27,8 +27,8 @@ use axum::{Extension, Router};
 use base64::prelude::{BASE64_URL_SAFE_NO_PAD, Engine};
 use relaybus::admin::{Actor, Admin, Level};
 use relaybus::clock::Timestamp;
-use relaybus::memory::{Memory, MemorySession, MemoryTransaction};
-use relaybus::store::{EventStore, forward_store};
+use relaybus::memory::{Memory, MemoryTransaction};
+use relaybus::store::{EventStore, Intercepted, Interceptor, Outbox};
 use relaybus::{Envelope, Error, Event, Handler, MemoryStore, RelayBus};
 use relaybus_web::{Access, Dashboard};
 use tower::ServiceExt;
@@ -269,17 +269,13 @@ async fn malformed_query_parameters_cause_no_server_error_or_html_injection() {
     assert_eq!(back.2["location"], "/ops");
 }
 
-/// A store that can be made to hang. It counts dashboard refreshes by counting calls of `server_time`.
-#[derive(Clone)]
-struct Watched(MemoryStore, Arc<(AtomicUsize, AtomicBool)>);
+/// Can make a store hang. It counts dashboard refreshes by counting calls of `server_time`.
+#[derive(Default)]
+struct Watched(AtomicUsize, AtomicBool);
 
-impl EventStore for Watched {
-    type Family = Memory;
-    type Transaction = MemoryTransaction;
-    type Session = MemorySession;
-
-    async fn server_time(&self) -> relaybus::Result<Option<Timestamp>> {
-        let (readings, hangs) = &*self.1;
+impl Interceptor for Watched {
+    async fn server_time(&self, _: &dyn Outbox) -> relaybus::Result<Option<Timestamp>> {
+        let (readings, hangs) = (&self.0, &self.1);
         readings.fetch_add(1, SeqCst);
         if hangs.load(SeqCst) {
             std::future::pending().await
@@ -287,15 +283,14 @@ impl EventStore for Watched {
             Ok(None)
         }
     }
-
-    forward_store!(0, except server_time);
 }
 
 /// All viewers share one cached copy.
 #[tokio::test(start_paused = true)]
 async fn the_cached_overview_page_is_served_while_the_store_hangs() {
-    let store = Watched(bus().await.store().clone(), Arc::default());
-    let ((readings, hangs), router) = (&*store.1, &dashboard(Admin::over(store.clone())).router());
+    let store = Intercepted::new(bus().await.store().clone(), Watched::default());
+    let Watched(readings, hangs) = &*store;
+    let router = &dashboard(Admin::over(store.clone())).router();
     let viewers =
         futures_util::future::join_all((0..20).map(|_| ask(router, "", &[TOKEN], ""))).await;
     let known = format!("if-none-match: {}", viewers[0].2["etag"].to_str().unwrap());

@@ -112,7 +112,7 @@ impl Timers {
         let (mut query, mut has_more) = (TimerQuery::new(now, PAGE), true);
         while has_more {
             manual.map_or(Ok(()), |check| check())?;
-            let page: Vec<StoredTimer> = engine.store.list_timers(&query).await?;
+            let page: Vec<StoredTimer> = engine.store.outbox().list_timers(&query).await?;
             has_more = query.advance(&page);
             let is_new: bool = query.after > pass.memory.held_until;
             if pass
@@ -269,6 +269,7 @@ impl Pass<'_> {
         let queues = lock_timeout > PAGE_LOCK_TIMEOUT;
         let options = engine
             .store
+            .backend()
             .capabilities()
             .timer_transaction(Some(lock_timeout));
         let mut transaction: AnyTransaction = engine.store.begin(&options).await?;

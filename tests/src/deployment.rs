@@ -8,8 +8,10 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
+use relaybus::clock::Timestamp;
 use relaybus::recurring::{CatchUp, Recurring, cron};
-use relaybus::store::{AnyFamily, AnySession, AnyStore, EventStore, forward_store};
+use relaybus::store::operate::AdminStore;
+use relaybus::store::{AnyFamily, AnyStore, EventStore, Intercepted, Interceptor, Outbox};
 use relaybus::{
     AnyTransaction, Backfill, BoxError, DispatcherOptions, Envelope, Event, Handler, RelayBus,
     Result,
@@ -127,10 +129,13 @@ pub fn main_of_process(arguments: &[String]) -> Result<(), BoxError> {
                 return Ok(());
             }
             let worker = worker(
-                Doomed {
-                    inner: store,
-                    steps: number,
-                },
+                Doomed::new(
+                    store.clone(),
+                    Doom {
+                        admin: store.parts().admin.clone(),
+                        steps: number,
+                    },
+                ),
                 journal,
                 role == "v2",
             )?;
@@ -210,20 +215,18 @@ fn worker(store: Doomed, journal: &Path, is_new: bool) -> Result<RelayBus<Doomed
 
 /// A store that kills its process with `SIGKILL` after `steps` steps of an admin action, such as a backfill. 0 means
 /// never.
-struct Doomed {
-    inner: AnyStore,
+type Doomed = Intercepted<AnyStore, Doom>;
+
+struct Doom {
+    admin: Arc<dyn AdminStore>,
     steps: u32,
 }
 
-impl EventStore for Doomed {
-    type Family = AnyFamily;
-    type Transaction = AnyTransaction;
-    type Session = AnySession;
-
+impl Interceptor for Doom {
     /// An admin action calls this before each of its steps, so the kill happens here.
-    async fn server_time(&self) -> Result<Option<relaybus::clock::Timestamp>> {
-        if let Some(admin) = self.inner.operate().filter(|_| self.steps > 0) {
-            let records = admin.records(None, 1).await?;
+    async fn server_time(&self, inner: &dyn Outbox) -> relaybus::Result<Option<Timestamp>> {
+        if self.steps > 0 {
+            let records = self.admin.records(None, 1).await?;
             if records
                 .iter()
                 .any(|record| !record.is_finished && record.steps >= self.steps)
@@ -231,8 +234,6 @@ impl EventStore for Doomed {
                 kill_process(getpid(), Signal::KILL).unwrap();
             }
         }
-        self.inner.server_time().await
+        inner.server_time().await
     }
-
-    forward_store!(inner, except server_time);
 }

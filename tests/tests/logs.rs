@@ -104,7 +104,12 @@ async fn control_characters_from_events_are_escaped_in_logs() {
         Timestamp::EPOCH,
     );
     let batch = AppendBatch::new(vec![foreign], Timestamp::EPOCH);
-    bus.store().append_alone(&batch).await.unwrap();
+    bus.store()
+        .parts()
+        .outbox
+        .append_alone(&batch)
+        .await
+        .unwrap();
     for event in [
         envelope("e-2", "mail.requested.v1", r#"{"tenant":"a"}"#),
         envelope("e-2", "mail.requested.v1", r#"{"tenant":"b"}"#),

@@ -233,7 +233,7 @@ async fn relaybus(
     let publish = move |order: Order| publish(shared.clone(), order, cell.scenario == HotKey);
     if cell.phase == Phase::Publish {
         let effort = time_publishers(cell, publish).await?;
-        store.close().await?;
+        store.parts().backend.close().await?;
         return Ok(Measurement::new(effort, None));
     }
     if cell.phase == Phase::Ordinary {

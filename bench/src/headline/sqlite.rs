@@ -130,7 +130,7 @@ async fn relaybus(path: &Path, form: HandlerForm, cell: Cell) -> Result<Measurem
     let publish = move |order: Order| publish(shared.clone(), order);
     if cell.phase == Phase::Publish {
         let effort = time_publishers(cell, publish).await?;
-        store.close().await?;
+        store.parts().backend.close().await?;
         return Ok(Measurement::new(effort, None));
     }
     if cell.phase == Phase::Ordinary {

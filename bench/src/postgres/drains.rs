@@ -74,7 +74,7 @@ impl Drain {
             .await?
             .try_get(0)?;
         watch.close().await?;
-        relaybus::store::EventStore::close(bus.store()).await?;
+        relaybus::store::Backend::close(bus.store()).await?;
         if left > 0 {
             return Err(format!("{left} deliveries were not handled: {self:?}").into());
         }

@@ -105,7 +105,7 @@ async fn publish(url: &str, profiles: &Path) -> Result<f64, BoxError> {
         })
         .await?;
     }
-    bus.store().close().await?;
+    bus.store().parts().backend.close().await?;
     // Each transaction locks one key, so the profiles from one lock to the next make up a transaction.
     let written: Vec<String> = take_profiles(profiles)?;
     let transactions = written.split_inclusive(|text| text.contains("pg_advisory_xact_lock_int4"));
@@ -133,7 +133,7 @@ async fn complete(url: &str, profiles: &Path, size: usize, by_id: bool) -> Resul
     }
     take_profiles(profiles)?;
     bus.drain().await?;
-    bus.store().close().await?;
+    bus.store().parts().backend.close().await?;
     let mut all: Vec<String> = take_profiles(profiles)?;
     all.retain(|text| {
         text.contains("=EndTransactionBlock") && text.contains("plpgsql_call_handler")

@@ -115,7 +115,7 @@ async fn waits(server: &mut Server, seconds: u64, elsewhere: bool) -> Result<Vec
             std::mem::take(&mut *handled.lock().unwrap_or_else(PoisonError::into_inner))
         }
     };
-    bus.store().close().await?;
+    bus.store().parts().backend.close().await?;
     if came.len() != committed.len() {
         return Err(format!("{} of {} events were handled", came.len(), committed.len()).into());
     }

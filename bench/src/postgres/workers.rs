@@ -111,7 +111,7 @@ async fn drained(server: &mut Server, processes: usize, count: usize) -> Result<
         client += worked.cpu_micros;
         deliveries += worked.deliveries;
     }
-    store.close().await?;
+    store.parts().backend.close().await?;
     watch.close().await?;
     if deliveries < count as u64 {
         return Err(format!("{deliveries} of {count} deliveries were handled").into());
@@ -130,6 +130,8 @@ async fn fill(store: &PostgresStore, count: usize, due: Timestamp) -> Result<(),
             event
         });
         store
+            .parts()
+            .outbox
             .append_alone(&AppendBatch::new(events.collect(), now))
             .await?;
     }
@@ -173,7 +175,7 @@ pub(crate) async fn work(url: &str) -> Result<(), BoxError> {
         cpu_micros: watch.stop().cpu,
     };
     bus.stop().await?;
-    bus.store().close().await?;
+    bus.store().parts().backend.close().await?;
     println!("{}", serde_json::to_string(&worked)?);
     Ok(())
 }

@@ -8,7 +8,8 @@ use relaybus::clock::Timestamp;
 use relaybus::observe::ErrorInfo;
 use relaybus::store::timers::{StoredTimer, TimerFound, TimerQuery, TimerWrite};
 use relaybus::store::{
-    AnyFamily, AnySession, AnyStore, Capabilities, EventStore, TransactionOptions, forward_store,
+    AnyFamily, AnyStore, AppendBatch, Appended, Backend, Capabilities, Completed, EventStore,
+    Interceptor, Outbox, Parts, Settled, TransactionOptions,
 };
 use relaybus::{AnyTransaction, Error, Result};
 use relaybus_stores::SqliteStore;
@@ -56,64 +57,86 @@ fn is_missing(message: &str) -> bool {
 }
 
 pub(super) async fn unverified(options: &Options) -> Result<Admin> {
-    let store = LazyTimers {
+    let detection = Arc::new(Detection {
         store: open(options).await?,
         options: options.clone(),
         detected: OnceCell::new(),
-    };
+    });
+    let parts = detection.store.parts().intercepted(Arc::clone(&detection));
+    let store = LazyTimers { detection, parts };
     Ok(admin_over(AnyStore::new(Arc::new(store)), options))
 }
 
 /// A store wrapper that checks for the timers table on first use, because the database may be unavailable when the
 /// dashboard starts.
 struct LazyTimers {
+    detection: Arc<Detection>,
+    parts: Parts,
+}
+
+struct Detection {
     store: AnyStore,
     options: Options,
     detected: OnceCell<AnyStore>,
 }
 
-impl LazyTimers {
+impl Detection {
     async fn detected(&self) -> Result<&AnyStore> {
         let detect = || async {
-            self.store.verify().await?;
+            self.store.parts().backend.verify().await?;
             open_with_detection(&self.options).await
         };
         self.detected.get_or_try_init(detect).await
     }
 }
 
-impl EventStore for LazyTimers {
-    type Family = AnyFamily;
-    type Transaction = AnyTransaction;
-    type Session = AnySession;
-
-    fn capabilities(&self) -> Capabilities {
-        let mut capabilities = self.store.capabilities();
+impl Interceptor for Detection {
+    fn capabilities(&self, inner: &dyn Backend) -> Capabilities {
+        let mut capabilities = inner.capabilities();
         capabilities.timers = self
             .detected
             .get()
-            .is_none_or(|store| store.capabilities().timers);
+            .is_none_or(|store| store.parts().backend.capabilities().timers);
         capabilities
     }
 
-    async fn list_timers(&self, query: &TimerQuery) -> Result<Vec<StoredTimer>> {
+    async fn list_timers(&self, _: &dyn Outbox, query: &TimerQuery) -> Result<Vec<StoredTimer>> {
         match self.detected().await? {
-            store if store.capabilities().timers => store.list_timers(query).await,
+            store if store.parts().backend.capabilities().timers => {
+                store.parts().outbox.list_timers(query).await
+            }
             _ => Ok(Vec::new()),
         }
     }
 
     /// Returns the server's time, and also detects the store's optional tables, such as the timers table. Detection
     /// happens here because every dashboard page calls this method first.
-    async fn server_time(&self) -> Result<Option<Timestamp>> {
-        let time = self.store.server_time().await?;
+    async fn server_time(&self, inner: &dyn Outbox) -> Result<Option<Timestamp>> {
+        let time = inner.server_time().await?;
         drop(self.detected().await);
         Ok(time)
+    }
+}
+
+impl EventStore for LazyTimers {
+    type Family = AnyFamily;
+    type Transaction = AnyTransaction;
+
+    fn parts(&self) -> &Parts {
+        &self.parts
     }
 
     /// Uses the store with timer support, because `Admin` needs a transaction only to cancel a timer.
     async fn begin(&self, options: &TransactionOptions) -> Result<AnyTransaction> {
-        self.detected().await?.begin(options).await
+        self.detection.detected().await?.begin(options).await
+    }
+
+    async fn append<'c>(
+        &'c self,
+        handle: &'c mut AnyTransaction,
+        batch: &AppendBatch,
+    ) -> Result<Appended> {
+        self.detection.store.append(handle, batch).await
     }
 
     async fn put_timer<'c>(
@@ -121,10 +144,24 @@ impl EventStore for LazyTimers {
         transaction: &'c mut AnyTransaction,
         timer: &'c TimerWrite<'c>,
     ) -> Result<TimerFound> {
-        self.detected().await?.put_timer(transaction, timer).await
+        self.detection
+            .detected()
+            .await?
+            .put_timer(transaction, timer)
+            .await
     }
 
-    forward_store!(store, except capabilities, list_timers, server_time, begin, put_timer);
+    async fn complete_in(
+        &self,
+        transaction: &mut Self::Transaction,
+        completed: &Completed,
+        now: Timestamp,
+    ) -> Result<Settled> {
+        self.detection
+            .store
+            .complete_in(transaction, completed, now)
+            .await
+    }
 }
 
 fn admin_over(store: AnyStore, options: &Options) -> Admin {
@@ -171,7 +208,7 @@ pub(super) async fn set_up(options: &Options, out: &Output) -> Result<(), Failur
     }
     let store = open(options).await?;
     store.setup().await?;
-    store.close().await?;
+    store.parts().backend.close().await?;
     out.show(
         &serde_json::json!({ "ready": true }),
         Text::of("The tables are ready."),
@@ -235,7 +272,7 @@ pub(super) async fn open_with_detection(options: &Options) -> Result<AnyStore> {
             AnyStore::new(Arc::new(builder.timers(true).connect(address).await?))
         }
     };
-    match store.verify().await {
+    match store.parts().backend.verify().await {
         Ok(()) => Ok(store),
         Err(
             error @ Error::Store {
@@ -244,7 +281,7 @@ pub(super) async fn open_with_detection(options: &Options) -> Result<AnyStore> {
         ) => Err(error),
         // The table is missing, or this user may not read it.
         Err(_) => {
-            store.close().await?;
+            store.parts().backend.close().await?;
             open(options).await
         }
     }

@@ -26,7 +26,7 @@ pub(super) async fn list(
     let admin: Admin = store::verified(opened.clone(), options).await?;
     let (page, now): (Page<Timer>, Timestamp) =
         (admin.timers(after, limit).await?, admin.now().await?);
-    if !opened.capabilities().timers {
+    if !opened.parts().backend.capabilities().timers {
         return out.show(&page, Text::of(in_prose(NOT_SET_UP)));
     }
     let columns = ["NAME", "DUE (UTC)", "EVENT TYPE", "KEY"].map(Column::Name);

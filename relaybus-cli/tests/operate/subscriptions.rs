@@ -23,7 +23,7 @@ struct Shipped {}
 pub(crate) fn subscribe(evening: &Evening, handler: &str, event_types: &[&str]) {
     let subscriptions: Vec<Subscription> = add_unconfirmed(evening, handler, event_types);
     let store: SqliteStore = open(evening);
-    let store = store.subscription_store().unwrap();
+    let store = &*store.parts().subscriptions;
     evening.runtime.block_on(async {
         store.advance_version().await.unwrap();
         store.confirm_subscriptions(&subscriptions).await.unwrap();
@@ -39,7 +39,7 @@ fn add_unconfirmed(evening: &Evening, handler: &str, event_types: &[&str]) -> Ve
             .iter()
             .map(|name| Subscription::new(handler.clone(), EventType::new(*name).unwrap(), now))
             .collect();
-        let store = store.subscription_store().unwrap();
+        let store = &*store.parts().subscriptions;
         store.add_subscriptions(&subscriptions).await.unwrap();
         subscriptions
     })

@@ -58,6 +58,7 @@ mod error;
 mod lifecycle;
 mod operate;
 mod options;
+mod outbox;
 mod retention;
 mod schema;
 mod transaction;
@@ -70,15 +71,11 @@ use futures_util::future::BoxFuture;
 use mongodb::options::ClientOptions;
 use mongodb::{Client, ClientSession, Database};
 use relaybus::Error;
-use relaybus::store::timers::{StoredTimer, TimerFound, TimerQuery, TimerWrite};
-use relaybus::store::{
-    self, AppendBatch, Appended, Capabilities, Completed, EventStore, Lease, Settled, StoreFault,
-    Turn, TurnRequest, TypeRef, WakeUp, WatchGuard,
-};
+use relaybus::store::timers::{StoredTimer, TimerFound, TimerWrite};
+use relaybus::store::{self, AppendBatch, Appended, Completed, EventStore, Lease, Parts, Settled};
 use relaybus::{Result, clock::Timestamp};
 
 pub use append::MAX_EVENT_BYTES;
-pub use dispatch::lease::session::MongoSession;
 pub use error::driver_error;
 pub use options::{
     DEFAULT_COLLECTION_PREFIX, DEFAULT_PURGE_BATCH, DEFAULT_SILENCE_LIMIT, DEFAULT_TAKEOVER_MARGIN,
@@ -94,6 +91,7 @@ use db::Db;
 use dispatch::Sessions;
 use lifecycle::Lifecycle;
 use operate::Operator;
+use outbox::StoreOutbox;
 use retention::Retention;
 use schema::Schema;
 use transaction::Transactions;
@@ -112,10 +110,8 @@ pub struct MongoStore {
     schema: Arc<Schema>,
     transactions: Arc<Transactions>,
     publisher: Arc<Publisher>,
-    retention: Arc<Retention>,
     sessions: Arc<Sessions>,
-    operator: Arc<Operator>,
-    lifecycle: Arc<Lifecycle>,
+    parts: Parts,
 }
 
 impl MongoStore {
@@ -200,15 +196,19 @@ impl MongoStore {
             transactions.clone(),
             owns_client,
         ));
+        let outbox = Arc::new(StoreOutbox::new(
+            db.clone(),
+            publisher.clone(),
+            sessions.clone(),
+        ));
+        let parts = Parts::new(lifecycle, outbox, retention, operator.clone(), operator).shared();
         Ok(Self {
             db,
             schema,
             transactions,
             publisher,
-            retention,
             sessions,
-            operator,
-            lifecycle,
+            parts,
         })
     }
 }
@@ -267,125 +267,13 @@ precompile!(MongoStore);
 impl EventStore for MongoStore {
     type Family = MongoDb;
     type Transaction = MongoTransaction;
-    type Session = MongoSession;
 
-    fn operate(&self) -> Option<&dyn store::operate::AdminStore> {
-        Some(&*self.operator)
-    }
-
-    fn subscription_store(&self) -> Option<&dyn store::subscriptions::SubscriptionStore> {
-        Some(&*self.operator)
-    }
-
-    fn share(&self) -> Option<&store::Share> {
-        Some(self.lifecycle.share())
+    fn parts(&self) -> &Parts {
+        &self.parts
     }
 
     async fn begin(&self, options: &store::TransactionOptions) -> Result<Self::Transaction> {
         outlined!(self.transactions.begin(options)).await
-    }
-
-    async fn open_session(&self, request: &store::SessionRequest) -> Result<Self::Session> {
-        outlined!(self.sessions.open_session(request)).await
-    }
-
-    async fn settle(
-        &self,
-        session: &mut Self::Session,
-        settlements: &[store::Settlement],
-        now: Timestamp,
-    ) -> Result<Vec<store::Settled>> {
-        outlined!(self.sessions.settle(session, settlements, now)).await
-    }
-
-    async fn inspect(&self, lease: &store::Lease) -> Result<store::LeaseState> {
-        outlined!(self.sessions.inspect(lease)).await
-    }
-
-    async fn list_deliveries(
-        &self,
-        query: &store::DeliveryQuery,
-        _: Timestamp,
-    ) -> Result<store::DeliveryPage> {
-        outlined!(self.operator.list_deliveries(query)).await
-    }
-
-    async fn list_events(&self, query: &store::EventQuery) -> Result<store::EventPage> {
-        outlined!(self.operator.list_events(query)).await
-    }
-
-    async fn purge(&self, request: &store::PurgeRequest) -> Result<store::Purged> {
-        outlined!(self.retention.purge(request)).await
-    }
-
-    async fn erase_payloads(&self, request: &store::EraseRequest<'_>) -> Result<u64> {
-        outlined!(self.retention.erase_payloads(request)).await
-    }
-
-    async fn unerased_events(
-        &self,
-        after: Option<&str>,
-    ) -> Result<store::operate::Page<relaybus::event::EventId>> {
-        outlined!(self.retention.unerased_events(after)).await
-    }
-
-    fn name(&self) -> &'static str {
-        "mongodb"
-    }
-
-    fn capabilities(&self) -> Capabilities {
-        let mut capabilities = Capabilities::none();
-        capabilities.durable = true;
-        capabilities.scheduling = self.db.options.scheduling;
-        capabilities.timers = self.db.options.timers;
-        capabilities.several_processes = true;
-        capabilities.completion_history = self.db.options.history;
-        capabilities.concurrent_writers = true;
-        capabilities.reports_commits = self.db.options.change_streams;
-        capabilities.strictest_isolation = transaction::begin::STRICTEST;
-        capabilities
-    }
-
-    fn handles(&self) -> &'static [TypeRef] {
-        const {
-            &[
-                TypeRef::of::<MongoTransaction>(),
-                TypeRef::of::<ClientSession>(),
-            ]
-        }
-    }
-
-    fn is_serialization_failure(&self, error: &(dyn std::error::Error + 'static)) -> bool {
-        error.downcast_ref().map_or_else(
-            || error::fault_from_message(error).is_some_and(|fault| fault != StoreFault::Broken),
-            error::is_transient,
-        )
-    }
-
-    fn fault_in(&self, error: &(dyn std::error::Error + 'static)) -> Option<StoreFault> {
-        let Some(error) = error.downcast_ref() else {
-            return error::fault_from_message(error);
-        };
-        let is_outage = error::is_outage(error);
-        if is_outage && self.db.connections.is_down() {
-            Some(StoreFault::Unavailable)
-        } else if error::is_aborted(error) {
-            Some(StoreFault::Aborted)
-        } else if error::is_transient(error) {
-            Some(StoreFault::Conflict)
-        } else {
-            is_outage.then_some(StoreFault::Broken)
-        }
-    }
-
-    async fn setup(&self) -> Result<()> {
-        boxed(self.schema.setup(Goal::Usable)).await
-    }
-
-    async fn verify(&self) -> Result<()> {
-        outlined!(self.schema.verify()).await?;
-        outlined!(self.schema.check_shard_keys()).await?;
-        outlined!(self.schema.require_upgraded()).await
     }
 
     async fn append<'c>(
@@ -394,10 +282,6 @@ impl EventStore for MongoStore {
         batch: &AppendBatch,
     ) -> Result<Appended> {
         boxed(self.publisher.append(session, batch)).await
-    }
-
-    async fn append_alone(&self, batch: &AppendBatch) -> Result<Appended> {
-        boxed(self.publisher.append_alone(batch)).await
     }
 
     async fn put_timer<'c>(
@@ -415,15 +299,6 @@ impl EventStore for MongoStore {
         now: Timestamp,
     ) -> Result<Vec<StoredTimer>> {
         boxed(self.publisher.take_timers(session, names, now)).await
-    }
-
-    async fn list_timers(&self, query: &TimerQuery) -> Result<Vec<StoredTimer>> {
-        boxed(self.publisher.list_timers(query)).await
-    }
-
-    async fn turn(&self, session: &mut MongoSession, request: &TurnRequest<'_>) -> Result<Turn> {
-        let turn = boxed(self.sessions.turn(session, request)).await;
-        self.sessions.track_session_loss(session, turn)
     }
 
     async fn complete_in(
@@ -447,33 +322,5 @@ impl EventStore for MongoStore {
     ) -> Result<bool> {
         let leases: Vec<&Lease> = completed.iter().map(|one| &one.lease).collect();
         outlined!(self.sessions.complete_all_in(transaction, &leases, now)).await
-    }
-
-    async fn close_session(&self, session: MongoSession, _now: Timestamp) -> Result<()> {
-        outlined!(self.sessions.close_session(session)).await
-    }
-
-    async fn server_time(&self) -> Result<Option<Timestamp>> {
-        outlined!(self.db.connections.hello()).await.map(Some)
-    }
-
-    async fn watch(&self, wake: WakeUp) -> Result<Option<WatchGuard>> {
-        let connections = self
-            .db
-            .options
-            .change_streams
-            .then_some(&self.db.connections);
-        Ok(Some(
-            outlined!(self.db.wakeups.watch(connections, wake)).await,
-        ))
-    }
-
-    async fn close(&self) -> Result<()> {
-        self.lifecycle.close().await;
-        Ok(())
-    }
-
-    fn force_close(&self) {
-        self.lifecycle.force_close();
     }
 }

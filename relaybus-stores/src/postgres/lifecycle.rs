@@ -10,15 +10,23 @@ use std::sync::atomic::Ordering;
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
-use relaybus::store::{SessionRequest, Share, Turn, TurnRequest};
+use relaybus::store::operate::Answer;
+use relaybus::store::{
+    Backend, Capabilities, IsolationLevel, SessionRequest, StoreFault, Turn, TurnRequest, TypeRef,
+};
 use relaybus::{Error, Result};
+use sqlx::PgPool;
+use sqlx::postgres::PgConnection;
 
 use super::append::Publisher;
 use super::background::AbortOnDrop;
+use super::connection::stale::close_idle;
 use super::db::Db;
 use super::dispatch::Sessions;
 use super::dispatch::lease::session::PostgresSession;
 use super::operate::Operator;
+use super::transaction::{PgTransaction, Transactions};
+use crate::optional_steps::Goal;
 use crate::postgres::background::{SERVER_TIMEOUT, spawn, timeout};
 use crate::waking::WakeTargets;
 
@@ -26,6 +34,7 @@ use crate::waking::WakeTargets;
 #[derive(Debug)]
 pub(crate) struct Lifecycle {
     db: Arc<Db>,
+    transactions: Arc<Transactions>,
     publisher: Arc<Publisher>,
     sessions: Arc<Sessions>,
     operator: Arc<Operator>,
@@ -33,28 +42,24 @@ pub(crate) struct Lifecycle {
     /// end their sessions. Publishing without a transaction and admin queries still work afterwards. See
     /// [`Self::watch_supplied_pool`].
     pool_watch: OnceLock<AbortOnDrop>,
-    share: Share,
 }
 
 impl Lifecycle {
     pub(crate) fn new(
         db: Arc<Db>,
+        transactions: Arc<Transactions>,
         publisher: Arc<Publisher>,
         sessions: Arc<Sessions>,
         operator: Arc<Operator>,
     ) -> Self {
         Self {
             db,
+            transactions,
             publisher,
             sessions,
             operator,
             pool_watch: OnceLock::new(),
-            share: Share::default(),
         }
-    }
-
-    pub(crate) fn share(&self) -> &Share {
-        &self.share
     }
 
     pub(crate) async fn open_session(&self, request: &SessionRequest) -> Result<PostgresSession> {
@@ -65,31 +70,6 @@ impl Lifecycle {
             ));
         }
         self.sessions.open_session(request).await
-    }
-
-    pub(crate) async fn close(&self) {
-        self.db.schema.cancel_optional_steps();
-        self.db.wakeups.close();
-        self.publisher.shared_connections().close().await;
-        if self.db.connections.owns_pool() {
-            self.db.connections.pool().close().await;
-        }
-        if let Some(spare) = self.operator.idle_admin_connection().take() {
-            spare.close().await;
-        }
-        self.db.connections.internal_pool().close().await;
-    }
-
-    pub(crate) fn force_close(&self) {
-        self.db.schema.cancel_optional_steps();
-        self.db.wakeups.close();
-        self.publisher.shared_connections().force_close();
-        // sqlx marks a pool as closed as soon as `close` is called. The returned future would wait for the connections
-        // that are in use, so drop it.
-        if self.db.connections.owns_pool() {
-            drop(self.db.connections.pool().close());
-        }
-        drop(self.db.connections.internal_pool().close());
     }
 
     /// If the application has supplied the pool, starts a task that waits for it to be closed. The task then wakes the
@@ -160,5 +140,94 @@ impl Lifecycle {
             // A failure drops the connection, which closes it too.
             drop(timeout(SERVER_TIMEOUT, connection.close()).await);
         }
+    }
+}
+
+impl Backend for Lifecycle {
+    fn name(&self) -> &'static str {
+        "postgres"
+    }
+
+    fn capabilities(&self) -> Capabilities {
+        let mut capabilities = Capabilities::none();
+        capabilities.durable = true;
+        capabilities.scheduling = self.db.options.scheduling;
+        capabilities.timers = self.db.options.timers;
+        capabilities.several_processes = true;
+        capabilities.completion_history = self.db.options.history;
+        capabilities.concurrent_writers = true;
+        capabilities.protects_shared_writes = true;
+        capabilities.reports_commits = self.db.wakeups.receives_notifications();
+        capabilities.strictest_isolation = Some(IsolationLevel::Serializable);
+        capabilities.handler_transactions = Some(self.transactions.pool_quotas().max_handlers);
+        capabilities.handle_advice = Some(
+            "To use a client other than sqlx 0.9, pass its pool to `PostgresStore::transactions_on`",
+        );
+        capabilities
+    }
+
+    fn handles(&self) -> &'static [TypeRef] {
+        const {
+            &[
+                TypeRef::of::<PgTransaction>(),
+                TypeRef::of::<PgConnection>(),
+            ]
+        }
+    }
+
+    fn is_serialization_failure(&self, error: &(dyn std::error::Error + 'static)) -> bool {
+        super::error::sqlstate_of_cause(error).is_some_and(|code| code == "40001")
+    }
+
+    fn fault_in(&self, error: &(dyn std::error::Error + 'static)) -> Option<StoreFault> {
+        let (link, login) = (self.db.connections.link(), self.db.connections.login());
+        let code: Option<String> = super::error::sqlstate_of_cause(error);
+        let close: fn(&PgPool) = |pool| close_idle!(pool);
+        let stale = (link.stale).fault_of(
+            code.as_deref(),
+            error,
+            login,
+            self.db.connections.pool(),
+            close,
+        );
+        stale.or_else(|| link.read_only.fault_of(&code?))
+    }
+
+    fn setup(&self) -> Answer<'_, ()> {
+        self.db
+            .connections
+            .answer(self.db.schema.setup(Goal::Usable))
+    }
+
+    fn verify(&self) -> Answer<'_, ()> {
+        self.db.connections.answer(self.db.schema.verify())
+    }
+
+    fn close(&self) -> Answer<'_, ()> {
+        Box::pin(async move {
+            self.db.schema.cancel_optional_steps();
+            self.db.wakeups.close();
+            self.publisher.shared_connections().close().await;
+            if self.db.connections.owns_pool() {
+                self.db.connections.pool().close().await;
+            }
+            if let Some(spare) = self.operator.idle_admin_connection().take() {
+                spare.close().await;
+            }
+            self.db.connections.internal_pool().close().await;
+            Ok(())
+        })
+    }
+
+    fn force_close(&self) {
+        self.db.schema.cancel_optional_steps();
+        self.db.wakeups.close();
+        self.publisher.shared_connections().force_close();
+        // sqlx marks a pool as closed as soon as `close` is called. The returned future would wait for the connections
+        // that are in use, so drop it.
+        if self.db.connections.owns_pool() {
+            drop(self.db.connections.pool().close());
+        }
+        drop(self.db.connections.internal_pool().close());
     }
 }

@@ -62,6 +62,7 @@ mod error;
 mod lifecycle;
 mod operate;
 mod options;
+mod outbox;
 mod retention;
 mod schema;
 mod sql;
@@ -72,19 +73,17 @@ use std::fmt;
 use std::sync::Arc;
 
 use relaybus::store::subscriptions::Versioned;
-use relaybus::store::timers::{StoredTimer, TimerFound, TimerQuery, TimerWrite};
+use relaybus::store::timers::{StoredTimer, TimerFound, TimerWrite};
 use relaybus::store::{
-    self, AppendBatch, Appended, Capabilities, CommitRequest, Completed, CompletionError, HandleOf,
-    IsolationLevel, Settled, Settlement, StoreFault, Turn, TurnRequest, TypeRef, WakeUp,
-    WatchGuard,
+    self, AppendBatch, Appended, CommitRequest, Completed, CompletionError, HandleOf, Parts,
+    Settled,
 };
 use relaybus::{Error, Result, clock::Timestamp, store::EventStore};
 use sqlx::PgPool;
-use sqlx::postgres::{PgConnectOptions, PgConnection};
+use sqlx::postgres::PgConnectOptions;
 
 pub use connection::handle::{PgAnswer, PgClient, PgClientError, PgColumn, PgHandle, PostgreSql};
 pub use connection::values::PgValue;
-pub use dispatch::lease::session::PostgresSession;
 pub use encoding::limits::MAX_EVENT_BYTES;
 pub use error::is_serialization_failure;
 pub use options::{
@@ -96,18 +95,18 @@ pub use transaction::PgTransaction;
 pub use wakeups::WakeUpMode;
 
 use crate::optional_steps::Goal;
-use crate::precompile::{boxed, outlined, precompile};
+use crate::precompile::{outlined, precompile};
 use append::Publisher;
 use connection::Connections;
 use connection::login::CurrentOptions;
 use connection::pooler::ServerLink;
-use connection::stale::close_idle;
 use db::Db;
 use dispatch::Sessions;
 use dispatch::settle::complete::complete_and_commit;
 use lifecycle::Lifecycle;
 use operate::Operator;
 use options::Source;
+use outbox::StoreOutbox;
 use retention::Retention;
 use schema::Schema;
 use sql::Statements;
@@ -123,10 +122,8 @@ pub struct PostgresStore {
     db: Arc<Db>,
     transactions: Arc<Transactions>,
     publisher: Arc<Publisher>,
-    retention: Arc<Retention>,
     sessions: Arc<Sessions>,
-    operator: Arc<Operator>,
-    lifecycle: Arc<Lifecycle>,
+    parts: Parts,
 }
 
 impl PostgresStore {
@@ -251,20 +248,26 @@ impl PostgresStore {
         ));
         let lifecycle = Arc::new(Lifecycle::new(
             db.clone(),
+            transactions.clone(),
             publisher.clone(),
             sessions.clone(),
             operator.clone(),
         ));
         db.connections.start_watchdog();
         lifecycle.watch_supplied_pool();
+        let outbox = Arc::new(StoreOutbox::new(
+            db.clone(),
+            publisher.clone(),
+            sessions.clone(),
+            lifecycle.clone(),
+        ));
+        let parts = Parts::new(lifecycle, outbox, retention, operator.clone(), operator).shared();
         Ok(Self {
             db,
             transactions,
             publisher,
-            retention,
             sessions,
-            operator,
-            lifecycle,
+            parts,
         })
     }
 
@@ -306,112 +309,13 @@ precompile!(PostgresStore);
 impl EventStore for PostgresStore {
     type Family = PostgreSql;
     type Transaction = PgTransaction;
-    type Session = PostgresSession;
 
-    fn operate(&self) -> Option<&dyn store::operate::AdminStore> {
-        Some(&*self.operator)
-    }
-
-    fn subscription_store(&self) -> Option<&dyn store::subscriptions::SubscriptionStore> {
-        Some(&*self.operator)
-    }
-
-    fn share(&self) -> Option<&store::Share> {
-        Some(self.lifecycle.share())
-    }
-
-    async fn verify(&self) -> Result<()> {
-        self.with_address(outlined!(self.db.schema.verify()).await)
+    fn parts(&self) -> &Parts {
+        &self.parts
     }
 
     async fn begin(&self, options: &store::TransactionOptions) -> Result<Self::Transaction> {
         self.with_address(outlined!(self.transactions.begin(options)).await)
-    }
-
-    async fn open_session(&self, request: &store::SessionRequest) -> Result<Self::Session> {
-        self.with_address(outlined!(self.lifecycle.open_session(request)).await)
-    }
-
-    async fn close_session(&self, session: Self::Session, now: Timestamp) -> Result<()> {
-        self.with_address(outlined!(self.sessions.close_session(session, now)).await)
-    }
-
-    async fn inspect(&self, lease: &store::Lease) -> Result<store::LeaseState> {
-        self.with_address(outlined!(self.sessions.inspect(lease)).await)
-    }
-
-    async fn list_deliveries(
-        &self,
-        query: &store::DeliveryQuery,
-        _: Timestamp,
-    ) -> Result<store::DeliveryPage> {
-        self.with_address(outlined!(self.operator.list_deliveries(query)).await)
-    }
-
-    async fn list_events(&self, query: &store::EventQuery) -> Result<store::EventPage> {
-        self.with_address(outlined!(self.operator.list_events(query)).await)
-    }
-
-    async fn purge(&self, request: &store::PurgeRequest) -> Result<store::Purged> {
-        self.with_address(outlined!(self.retention.purge(request)).await)
-    }
-
-    async fn erase_payloads(&self, request: &store::EraseRequest<'_>) -> Result<u64> {
-        self.with_address(outlined!(self.retention.erase_payloads(request)).await)
-    }
-
-    async fn unerased_events(
-        &self,
-        after: Option<&str>,
-    ) -> Result<store::operate::Page<relaybus::event::EventId>> {
-        self.with_address(outlined!(self.retention.unerased_events(after)).await)
-    }
-
-    fn name(&self) -> &'static str {
-        "postgres"
-    }
-
-    fn capabilities(&self) -> Capabilities {
-        let mut capabilities = Capabilities::none();
-        capabilities.durable = true;
-        capabilities.scheduling = self.db.options.scheduling;
-        capabilities.timers = self.db.options.timers;
-        capabilities.several_processes = true;
-        capabilities.completion_history = self.db.options.history;
-        capabilities.concurrent_writers = true;
-        capabilities.protects_shared_writes = true;
-        capabilities.reports_commits = self.db.wakeups.receives_notifications();
-        capabilities.strictest_isolation = Some(IsolationLevel::Serializable);
-        capabilities.handler_transactions = Some(self.transactions.pool_quotas().max_handlers);
-        capabilities.handle_advice = Some(
-            "To use a client other than sqlx 0.9, pass its pool to `PostgresStore::transactions_on`",
-        );
-        capabilities
-    }
-
-    fn handles(&self) -> &'static [TypeRef] {
-        const {
-            &[
-                TypeRef::of::<PgTransaction>(),
-                TypeRef::of::<PgConnection>(),
-            ]
-        }
-    }
-
-    fn is_serialization_failure(&self, error: &(dyn std::error::Error + 'static)) -> bool {
-        error::sqlstate_of_cause(error).is_some_and(|code| code == "40001")
-    }
-
-    fn fault_in(&self, error: &(dyn std::error::Error + 'static)) -> Option<StoreFault> {
-        let (link, login) = (self.db.connections.link(), self.db.connections.login());
-        let code: Option<String> = error::sqlstate_of_cause(error);
-        let close: fn(&PgPool) = |pool| close_idle!(pool);
-        let stale = (link.stale).fault_of(code.as_deref(), error, login, self.pool(), close);
-        stale.or_else(|| link.read_only.fault_of(&code?))
-    }
-
-    async fn setup(&self) -> Result<()> {
-        self.with_address(outlined!(self.db.schema.setup(Goal::Usable)).await)
     }
 
     async fn append<'c>(&'c self, handle: PgHandle<'c>, batch: &AppendBatch) -> Result<Appended> {
@@ -426,14 +330,10 @@ impl EventStore for PostgresStore {
         outlined!(self.publisher.subscriptions_in(handle, batch)).await
     }
 
-    async fn __server_time_in<'c>(&'c self, handle: PgHandle<'c>) -> Result<Option<Timestamp>> {
+    async fn server_time_in<'c>(&'c self, handle: PgHandle<'c>) -> Result<Option<Timestamp>> {
         outlined!(self.publisher.server_time_in(handle))
             .await
             .map(Some)
-    }
-
-    async fn append_alone(&self, batch: &AppendBatch) -> Result<Appended> {
-        self.with_address(outlined!(self.publisher.append_alone(batch)).await)
     }
 
     async fn put_timer<'c>(
@@ -451,29 +351,6 @@ impl EventStore for PostgresStore {
         now: Timestamp,
     ) -> Result<Vec<StoredTimer>> {
         outlined!(self.publisher.take_timers(handle, names, now)).await
-    }
-
-    async fn list_timers(&self, query: &TimerQuery) -> Result<Vec<StoredTimer>> {
-        self.with_address(outlined!(self.publisher.list_timers(query)).await)
-    }
-
-    async fn turn(&self, session: &mut PostgresSession, request: &TurnRequest<'_>) -> Result<Turn> {
-        if self.lifecycle.is_supplied_pool_closed() {
-            return self
-                .with_address(boxed(self.lifecycle.turn_while_closing(session, request)).await);
-        }
-        let turn = outlined!(self.sessions.turn(session, request)).await;
-        self.with_address(self.sessions.unless_lost(session, turn))
-    }
-
-    async fn settle(
-        &self,
-        session: &mut PostgresSession,
-        settlements: &[Settlement],
-        now: Timestamp,
-    ) -> Result<Vec<Settled>> {
-        let settled = outlined!(self.sessions.settle(session, settlements, now)).await;
-        self.with_address(self.sessions.unless_lost(session, settled))
     }
 
     async fn complete_in(
@@ -507,25 +384,5 @@ impl EventStore for PostgresStore {
             request
         ))
         .await
-    }
-
-    async fn server_time(&self) -> Result<Option<Timestamp>> {
-        self.with_address(outlined!(self.sessions.server_time()).await)
-            .map(Some)
-    }
-
-    async fn watch(&self, wake: WakeUp) -> Result<Option<WatchGuard>> {
-        Ok(Some(
-            outlined!(wakeups::watch(&self.db.wakeups, wake)).await?,
-        ))
-    }
-
-    async fn close(&self) -> Result<()> {
-        outlined!(self.lifecycle.close()).await;
-        Ok(())
-    }
-
-    fn force_close(&self) {
-        self.lifecycle.force_close();
     }
 }

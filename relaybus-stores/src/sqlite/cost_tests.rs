@@ -113,7 +113,16 @@ async fn a_purge_does_not_read_the_payloads_that_it_keeps() {
     let mut request = relaybus::store::PurgeRequest::new(100);
     request.completed_before = Some(relaybus::clock::Timestamp::EPOCH);
     let before: usize = io(bus.store(), "rchar:");
-    assert_eq!(bus.store().purge(&request).await.unwrap().events, 0);
+    assert_eq!(
+        bus.store()
+            .parts()
+            .retention
+            .purge(&request)
+            .await
+            .unwrap()
+            .events,
+        0
+    );
     let read: usize = io(bus.store(), "rchar:") - before;
     assert!(0 < read && read < BYTES, "it read {read} bytes");
 }

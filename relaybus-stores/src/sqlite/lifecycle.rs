@@ -2,11 +2,14 @@
 
 use std::sync::Arc;
 
-use relaybus::store::Share;
+use relaybus::store::operate::Answer;
+use relaybus::store::{Backend, Capabilities, Database, IsolationLevel, StoreFault, TypeRef};
+use sqlx::sqlite::SqliteConnection;
 
 use super::db::Db;
 use super::operate::Operator;
-use super::transaction::Transactions;
+use super::transaction::{SqliteTransaction, Transactions};
+use crate::precompile::boxed;
 
 /// Sets up and closes the store.
 #[derive(Debug)]
@@ -14,7 +17,6 @@ pub(crate) struct Lifecycle {
     db: Arc<Db>,
     transactions: Arc<Transactions>,
     operator: Arc<Operator>,
-    share: Share,
 }
 
 impl Lifecycle {
@@ -27,25 +29,75 @@ impl Lifecycle {
             db,
             transactions,
             operator,
-            share: Share::default(),
+        }
+    }
+}
+
+impl Backend for Lifecycle {
+    fn name(&self) -> &'static str {
+        "sqlite"
+    }
+
+    fn capabilities(&self) -> Capabilities {
+        let mut capabilities = Capabilities::none();
+        capabilities.durable = true;
+        capabilities.scheduling = self.db.options.scheduling;
+        capabilities.timers = self.db.options.timers;
+        capabilities.rejects_stray_writes = true;
+        capabilities.several_processes = true;
+        capabilities.completion_history = self.db.sql.history();
+        capabilities.reports_commits = self.db.wakeups.can_watch();
+        // SQLite runs write transactions one at a time, which satisfies every isolation level.
+        capabilities.strictest_isolation = Some(IsolationLevel::Serializable);
+        capabilities
+    }
+
+    fn handles(&self) -> &'static [TypeRef] {
+        const {
+            &[
+                TypeRef::of::<SqliteTransaction>(),
+                TypeRef::of::<SqliteConnection>(),
+            ]
         }
     }
 
-    pub(crate) fn share(&self) -> &Share {
-        &self.share
+    fn database(&self) -> Option<&Database> {
+        Some(self.db.connections.database())
     }
 
-    pub(crate) async fn close(&self) {
-        // The read-only connections close first, because the last connection to close checkpoints the write-ahead log
-        // into the database file, and a read-only connection cannot do that.
-        self.transactions.application_readers().close().await;
-        self.db.connections.writer().close().await;
-        self.transactions.pool().close().await;
-        self.db.connections.readers().close().await;
-        self.operator.admin_pool().close().await;
+    fn fault_in(&self, error: &(dyn std::error::Error + 'static)) -> Option<StoreFault> {
+        super::error::fault_in(crate::sqlx_errors::database_error(error)?)
     }
 
-    pub(crate) fn force_close(&self) {
+    fn setup(&self) -> Answer<'_, ()> {
+        Box::pin(async move {
+            let warn = || async {
+                tracing::warn!(
+                    "`setup` is still waiting for the file's write lock, or upgrading large tables: look for a long write transaction"
+                );
+            };
+            crate::background::warn_while_slow(boxed(self.db.schema.setup()), warn).await
+        })
+    }
+
+    fn verify(&self) -> Answer<'_, ()> {
+        Box::pin(self.db.schema.verify())
+    }
+
+    fn close(&self) -> Answer<'_, ()> {
+        Box::pin(async move {
+            // The read-only connections close first, because the last connection to close checkpoints the write-ahead log
+            // into the database file, and a read-only connection cannot do that.
+            self.transactions.application_readers().close().await;
+            self.db.connections.writer().close().await;
+            self.transactions.pool().close().await;
+            self.db.connections.readers().close().await;
+            self.operator.admin_pool().close().await;
+            Ok(())
+        })
+    }
+
+    fn force_close(&self) {
         self.db.connections.writer().force_close();
         // `close` marks a pool as closed immediately, so its future need not be awaited. Statements that are still
         // running finish in the background.

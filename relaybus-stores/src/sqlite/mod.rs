@@ -77,6 +77,7 @@ mod error;
 mod lifecycle;
 mod operate;
 mod options;
+mod outbox;
 mod retention;
 mod schema;
 mod sql;
@@ -89,11 +90,10 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use futures_util::future::BoxFuture;
-use relaybus::store::timers::{StoredTimer, TimerFound, TimerQuery, TimerWrite};
+use relaybus::store::timers::{StoredTimer, TimerFound, TimerWrite};
 use relaybus::store::{
-    self, AppendBatch, Appended, Capabilities, CommitRequest, Completed, CompletionError, Database,
-    IsolationLevel, SessionRequest, Settled, StoreFault, StoreTransaction, TransactionOptions,
-    Turn, TurnRequest, TypeRef, WakeUp, WatchGuard,
+    AppendBatch, Appended, CommitRequest, Completed, CompletionError, Parts, Settled,
+    TransactionOptions,
 };
 use relaybus::{Result, clock::Timestamp, store::EventStore};
 use sqlx::Row;
@@ -102,7 +102,6 @@ use sqlx::sqlite::SqliteConnection;
 
 pub use append::MAX_EVENT_BYTES;
 pub use connection::writer::Durability;
-pub use dispatch::lease::session::SqliteSession;
 pub use options::{DEFAULT_TABLE_PREFIX, SqliteStoreBuilder};
 pub use transaction::{Sqlite, SqliteTransaction};
 
@@ -111,13 +110,14 @@ use connection::call::rows;
 use encoding::args::Binds;
 use sql::Sql;
 
-use crate::precompile::{boxed, outlined, precompile};
+use crate::precompile::{outlined, precompile};
 use crate::statements::Templates;
 use append::Publisher;
 use db::Db;
 use dispatch::Sessions;
 use lifecycle::Lifecycle;
 use operate::Operator;
+use outbox::StoreOutbox;
 use retention::Retention;
 use schema::Schema;
 use transaction::Transactions;
@@ -132,10 +132,9 @@ pub struct SqliteStore {
     db: Arc<Db>,
     transactions: Arc<Transactions>,
     publisher: Arc<Publisher>,
-    retention: Arc<Retention>,
     sessions: Arc<Sessions>,
     operator: Arc<Operator>,
-    lifecycle: Arc<Lifecycle>,
+    parts: Parts,
 }
 
 /// The number of calls that a store has sent to SQLite so far. Tests use it to check the cost of an operation.
@@ -285,14 +284,27 @@ impl SqliteStore {
             transactions.clone(),
             operator.clone(),
         ));
+        let outbox = Arc::new(StoreOutbox::new(
+            db.clone(),
+            transactions.clone(),
+            publisher.clone(),
+            sessions.clone(),
+        ));
+        let parts = Parts::new(
+            lifecycle,
+            outbox,
+            retention,
+            operator.clone(),
+            operator.clone(),
+        )
+        .shared();
         Ok(Self {
             db,
             transactions,
             publisher,
-            retention,
             sessions,
             operator,
-            lifecycle,
+            parts,
         })
     }
 }
@@ -333,110 +345,9 @@ precompile!(SqliteStore);
 impl EventStore for SqliteStore {
     type Family = Sqlite;
     type Transaction = SqliteTransaction;
-    type Session = SqliteSession;
 
-    fn operate(&self) -> Option<&dyn store::operate::AdminStore> {
-        Some(&*self.operator)
-    }
-
-    fn subscription_store(&self) -> Option<&dyn store::subscriptions::SubscriptionStore> {
-        Some(&*self.operator)
-    }
-
-    fn share(&self) -> Option<&store::Share> {
-        Some(self.lifecycle.share())
-    }
-
-    async fn verify(&self) -> Result<()> {
-        outlined!(self.db.schema.verify()).await
-    }
-
-    async fn settle(
-        &self,
-        session: &mut Self::Session,
-        settlements: &[store::Settlement],
-        now: Timestamp,
-    ) -> Result<Vec<store::Settled>> {
-        outlined!(self.sessions.settle(session, settlements, now)).await
-    }
-
-    async fn close_session(&self, session: Self::Session, now: Timestamp) -> Result<()> {
-        outlined!(self.sessions.close_session(session, now)).await
-    }
-
-    async fn inspect(&self, lease: &store::Lease) -> Result<store::LeaseState> {
-        outlined!(self.sessions.inspect(lease)).await
-    }
-
-    async fn list_deliveries(
-        &self,
-        query: &store::DeliveryQuery,
-        _: Timestamp,
-    ) -> Result<store::DeliveryPage> {
-        outlined!(self.operator.list_deliveries(query)).await
-    }
-
-    async fn list_events(&self, query: &store::EventQuery) -> Result<store::EventPage> {
-        outlined!(self.operator.list_events(query)).await
-    }
-
-    async fn purge(&self, request: &store::PurgeRequest) -> Result<store::Purged> {
-        outlined!(self.retention.purge(request)).await
-    }
-
-    async fn erase_payloads(&self, request: &store::EraseRequest<'_>) -> Result<u64> {
-        outlined!(self.retention.erase_payloads(request)).await
-    }
-
-    async fn unerased_events(
-        &self,
-        after: Option<&str>,
-    ) -> Result<store::operate::Page<relaybus::event::EventId>> {
-        outlined!(self.retention.unerased_events(after)).await
-    }
-
-    fn name(&self) -> &'static str {
-        "sqlite"
-    }
-
-    fn capabilities(&self) -> Capabilities {
-        let mut capabilities = Capabilities::none();
-        capabilities.durable = true;
-        capabilities.scheduling = self.db.options.scheduling;
-        capabilities.timers = self.db.options.timers;
-        capabilities.rejects_stray_writes = true;
-        capabilities.several_processes = true;
-        capabilities.completion_history = self.db.sql.history();
-        capabilities.reports_commits = self.db.wakeups.can_watch();
-        // SQLite runs write transactions one at a time, which satisfies every isolation level.
-        capabilities.strictest_isolation = Some(IsolationLevel::Serializable);
-        capabilities
-    }
-
-    fn handles(&self) -> &'static [TypeRef] {
-        const {
-            &[
-                TypeRef::of::<SqliteTransaction>(),
-                TypeRef::of::<SqliteConnection>(),
-            ]
-        }
-    }
-
-    fn fault_in(&self, error: &(dyn std::error::Error + 'static)) -> Option<StoreFault> {
-        error::fault_in(crate::sqlx_errors::database_error(error)?)
-    }
-
-    fn database(&self) -> Option<&Database> {
-        Some(self.db.connections.database())
-    }
-
-    async fn setup(&self) -> Result<()> {
-        let warn = || async {
-            tracing::warn!(
-                "`setup` is still waiting for the file's write lock, or upgrading large tables: look for a long write transaction"
-            );
-        };
-        crate::background::warn_while_slow(boxed(self.db.schema.setup()), warn).await
+    fn parts(&self) -> &Parts {
+        &self.parts
     }
 
     async fn begin(&self, options: &TransactionOptions) -> Result<SqliteTransaction> {
@@ -456,31 +367,6 @@ impl EventStore for SqliteStore {
         Ok(appended)
     }
 
-    async fn append_alone(&self, batch: &AppendBatch) -> Result<Appended> {
-        batch.refuse_larger(MAX_EVENT_BYTES)?;
-        if batch.events.is_empty() {
-            return Ok(Appended::default());
-        }
-        self.db.connections.recheck_file()?;
-        if !append::needs_savepoint(batch) {
-            let events = i64::try_from(batch.events.len()).unwrap_or(i64::MAX);
-            let commit = self.db.wakeups.own_commits().storing(events);
-            if let Some(appended) = outlined!(self.publisher.append_at_once(batch)).await? {
-                commit.stored(&appended);
-                if wakeups::foreign_commits::is_due(batch, &appended) {
-                    self.db.wakeups.watchers().wake();
-                }
-                return Ok(appended);
-            }
-        }
-        let mut transaction =
-            outlined!(self.transactions.begin(&TransactionOptions::default())).await?;
-        let appended = outlined!(self.publisher.append_in(&mut transaction, batch)).await?;
-        self.db.wakeups.own_commits().wrote(batch, &appended);
-        transaction.commit().await?;
-        Ok(appended)
-    }
-
     async fn put_timer<'c>(
         &'c self,
         handle: &'c mut SqliteConnection,
@@ -496,19 +382,6 @@ impl EventStore for SqliteStore {
         now: Timestamp,
     ) -> Result<Vec<StoredTimer>> {
         outlined!(self.publisher.take_timers(handle, names, now)).await
-    }
-
-    async fn list_timers(&self, query: &TimerQuery) -> Result<Vec<StoredTimer>> {
-        outlined!(self.publisher.list_timers(query)).await
-    }
-
-    async fn open_session(&self, request: &SessionRequest) -> Result<SqliteSession> {
-        self.db.connections.recheck_file()?;
-        outlined!(self.sessions.open_session(request)).await
-    }
-
-    async fn turn(&self, session: &mut SqliteSession, request: &TurnRequest<'_>) -> Result<Turn> {
-        outlined!(self.sessions.turn(session, request)).await
     }
 
     async fn complete_in(
@@ -540,18 +413,5 @@ impl EventStore for SqliteStore {
         let call = self.sessions.completion_with_commit(one, request.now);
         let committed = transaction.commit_with(call).await;
         committed.map(|()| None).map_err(CompletionError::Commit)
-    }
-
-    async fn watch(&self, wake: WakeUp) -> Result<Option<WatchGuard>> {
-        Ok(Some(self.db.wakeups.watch(&self.db.sql, wake).await))
-    }
-
-    async fn close(&self) -> Result<()> {
-        self.lifecycle.close().await;
-        Ok(())
-    }
-
-    fn force_close(&self) {
-        self.lifecycle.force_close();
     }
 }

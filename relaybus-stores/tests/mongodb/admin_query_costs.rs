@@ -82,12 +82,12 @@ async fn an_admin_query_reads_only_its_result_at_any_store_size() {
         to,
         limit: 50,
     });
-    let hand_over = store.operate().unwrap().step(&hand_over);
+    let hand_over = store.parts().admin.step(&hand_over);
     assert_eq!(reads(&store, "hand over", 300, hand_over).await.count, 50);
 }
 
 async fn pages(store: &MongoStore) {
-    let admin = store.operate().unwrap();
+    let admin = &*store.parts().admin;
     for (what, listing) in [
         ("unfinished", Listing::Unfinished(handler("h"))),
         (
@@ -135,7 +135,7 @@ async fn pages(store: &MongoStore) {
 }
 
 async fn counts(store: &MongoStore, each: u64) {
-    let admin = store.operate().unwrap();
+    let admin = &*store.parts().admin;
     let queue = &reads(
         store,
         "queues",
@@ -199,7 +199,7 @@ async fn admin_features_add_no_commands_or_index_entries_for_healthy_deliveries(
         actor,
         reason,
     }));
-    store.operate().unwrap().step(&pause).await.unwrap();
+    store.parts().admin.step(&pause).await.unwrap();
     let mut worker = Worker::open(&store, &["h", "i"], at(1)).await;
     assert_eq!(worker.drain(at(1)).await.len(), 2);
     proxy.take();
@@ -228,7 +228,7 @@ async fn the_lease_expiry_shown_for_a_remote_worker_is_based_on_the_last_renewal
         .update_one(doc! {}, far_and_old)
         .await
         .unwrap();
-    let admin = store.operate().unwrap();
+    let admin = &*store.parts().admin;
     let ends = async || admin.sessions(at(5_000), at(0)).await.unwrap()[0].expires_at;
     assert!(ends().await < at(0));
     worker.turn(&[], 1, 1, at(2)).await.unwrap();

@@ -126,7 +126,10 @@ async fn idle_polls_takeovers_and_purges_cost_a_fixed_number_of_commands() {
     let mut purge = PurgeRequest::new(500);
     purge.completed_before = Some(at(86_400));
     proxy.take();
-    assert_eq!(store.purge(&purge).await.unwrap().events, 50);
+    assert_eq!(
+        store.parts().retention.purge(&purge).await.unwrap().events,
+        50
+    );
     assert_eq!(cost(&proxy), (3, 50));
 }
 

@@ -33,18 +33,27 @@ async fn no_string_is_interpreted_as_an_operator_or_a_field_path() {
             .key(OrderingKey::new(text).unwrap())
             .handler(handler("$$ROOT"));
         let listed = store
+            .parts()
+            .admin
             .list_deliveries(&query, at(2))
             .await
             .unwrap()
             .deliveries;
         let ids: Vec<_> = listed.into_iter().map(|one| one.id).collect();
         assert_eq!(
-            store.requeue(&ids, at(2)).await.unwrap(),
+            store.parts().requeue(&ids, at(2)).await.unwrap(),
             [Requeued::Requeued]
         );
         let behind = EventQuery::all().after(EventId::new(text).unwrap());
         assert_eq!(
-            store.list_events(&behind).await.unwrap().events.len(),
+            store
+                .parts()
+                .admin
+                .list_events(&behind)
+                .await
+                .unwrap()
+                .events
+                .len(),
             5 - place
         );
     }
@@ -97,7 +106,7 @@ async fn an_id_list_that_exceeds_the_command_size_limit_is_sent_in_parts() {
         .collect();
     append(&*store, [event(ids[8_999].as_str())], at(0)).await;
     let search = relaybus::store::operate::EventSearch::Ids(&ids);
-    let found = store.operate().unwrap().events(search, ids.len()).await;
+    let found = store.parts().admin.events(search, ids.len()).await;
     let found = found.unwrap().items;
     assert_eq!((found.len(), &found[0].envelope.id), (1, &ids[8_999]));
 }
@@ -145,6 +154,8 @@ async fn an_unreadable_event_blocks_no_other_delivery() {
         ["before", "next"]
     );
     let dead = store
+        .parts()
+        .admin
         .list_deliveries(&DeliveryQuery::all().status(DeliveryStatus::Dead), at(2))
         .await
         .unwrap()
@@ -176,7 +187,7 @@ async fn a_purge_advances_past_retained_events_one_batch_at_a_time() {
     let mut request = PurgeRequest::new(1_000);
     request.completed_before = Some(at(86_400));
     for step in [(0, true), (0, true), (5, true), (5, false)] {
-        let purged = store.purge(&request).await.unwrap();
+        let purged = store.parts().retention.purge(&request).await.unwrap();
         assert_eq!((purged.events, purged.more), step);
     }
 }
@@ -190,9 +201,11 @@ async fn events_are_timestamped_by_the_servers_clock_and_not_the_publishers() {
         at(-100_000_000),
     );
     batch.by_store_clock = true;
-    store.append_alone(&batch).await.unwrap();
-    let now = store.server_time().await.unwrap().unwrap();
+    store.parts().outbox.append_alone(&batch).await.unwrap();
+    let now = store.parts().outbox.server_time().await.unwrap().unwrap();
     let listed = store
+        .parts()
+        .admin
         .list_deliveries(&DeliveryQuery::all(), now)
         .await
         .unwrap()

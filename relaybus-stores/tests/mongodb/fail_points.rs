@@ -125,7 +125,7 @@ async fn left(mut worker: Worker<MongoStore>) -> String {
         done = completions(&turn);
         seen.extend(turn.runs.into_iter().flat_map(|run| run.deliveries));
         done.is_empty()
-            && repeated(async || worker.store().backlog().await)
+            && repeated(async || worker.store().parts().admin.backlog().await)
                 .await
                 .is_empty()
     })
@@ -207,7 +207,7 @@ impl Scene {
     async fn publish(&self, events: Vec<Draft>) -> Worker<MongoStore> {
         let (worker, batch) = (self.worker().await, batch(events, at(0)));
         self.arm();
-        repeated(async || self.store.append_alone(&batch).await).await;
+        repeated(async || self.store.parts().outbox.append_alone(&batch).await).await;
         worker
     }
 
@@ -222,13 +222,9 @@ impl Scene {
                 at(0),
             )
         };
-        let mut session = repeated(async || self.store.open_session(&request()).await).await;
-        repeated(async || {
-            self.store
-                .turn(&mut session, &TurnRequest::new(at(0)))
-                .await
-        })
-        .await;
+        let mut session =
+            repeated(async || self.store.parts().outbox.open_session(&request()).await).await;
+        repeated(async || session.turn(&TurnRequest::new(at(0))).await).await;
         (self.worker().await, ALL)
     }
 
@@ -262,12 +258,7 @@ impl Scene {
         let mut settlements = [k1, h, i].map(|lease| Settlement::new(lease, again(at(5))));
         settlements[0].rest.push(k2);
         self.arm();
-        repeated(async || {
-            self.store
-                .settle(worker.session(), &settlements, at(2))
-                .await
-        })
-        .await;
+        repeated(async || worker.session().settle(&settlements, at(2)).await).await;
         (worker, "k1 h 1, k2 h 0, u h 1, u i 1")
     }
 
@@ -276,7 +267,7 @@ impl Scene {
         let done = &completions(&turn)[0];
         self.arm();
         repeated(async || self.attempt(done).await).await;
-        let effects = repeated(async || self.store.inspect(&done.lease).await).await;
+        let effects = repeated(async || self.store.parts().outbox.inspect(&done.lease).await).await;
         assert_eq!(effects, LeaseState::Gone);
         self.proxy.heal();
         worker.close(at(2)).await;
@@ -300,7 +291,8 @@ impl Scene {
         );
         match tx.commit().await {
             Err(CommitError::InDoubt(_))
-                if repeated(async || self.store.inspect(&done.lease).await).await
+                if repeated(async || self.store.parts().outbox.inspect(&done.lease).await)
+                    .await
                     == LeaseState::Gone =>
             {
                 Ok(())
@@ -347,14 +339,15 @@ impl Scene {
             LEASE,
             at(0),
         );
-        let session = self.store.open_session(&request).await.unwrap();
+        let session = self
+            .store
+            .parts()
+            .outbox
+            .open_session(&request)
+            .await
+            .unwrap();
         self.arm();
-        drop(
-            self.store
-                .close_session(session, at(1))
-                .await
-                .inspect_err(expect_passing),
-        );
+        drop(session.close(at(1)).await.inspect_err(expect_passing));
         (self.worker().await, ALL)
     }
 
@@ -375,22 +368,26 @@ impl Scene {
         let dead: Vec<_> = dead.iter().map(|one| one.lease.delivery_id()).collect();
         let store = &self.store;
         self.arm();
-        repeated(async || store.requeue(&dead, at(2)).await).await;
+        repeated(async || store.parts().requeue(&dead, at(2)).await).await;
         assert_eq!(
-            repeated(async || store.statistics(at(2)).await)
+            repeated(async || store.parts().statistics(at(2)).await)
                 .await
                 .pending,
             2
         );
         assert_eq!(
-            repeated(async || store.list_deliveries(&DeliveryQuery::all(), at(2)).await)
-                .await
-                .deliveries
-                .len(),
+            repeated(async || store
+                .parts()
+                .admin
+                .list_deliveries(&DeliveryQuery::all(), at(2))
+                .await)
+            .await
+            .deliveries
+            .len(),
             2
         );
         assert_eq!(
-            repeated(async || store.list_events(&EventQuery::all()).await)
+            repeated(async || store.parts().admin.list_events(&EventQuery::all()).await)
                 .await
                 .events
                 .len(),
@@ -405,7 +402,7 @@ impl Scene {
         let mut request = PurgeRequest::new(100);
         (request.completed_before, request.dead_before) = (Some(at(86_400)), Some(at(86_400)));
         self.arm();
-        repeated(async || self.store.purge(&request).await).await;
+        repeated(async || self.store.parts().retention.purge(&request).await).await;
         self.proxy.heal();
         assert_eq!(count(&self.store, "relaybus_outbox").await, 2);
         (worker, "k2 i 0")

@@ -159,7 +159,7 @@ pub fn step(change: Change) -> Step {
         plan: format!("{:032x}", fastrand::u128(..)),
         steps_before: 0,
         body: "{}".to_owned(),
-        change,
+        changes: vec![(change, at(10))],
         is_last: true,
         now: at(10),
     }

@@ -251,7 +251,7 @@ async fn client_options_differ_from_the_drivers_defaults_only_as_documented() {
             format!("{options:?}")
         });
         assert_eq!(lent, default);
-        store.close().await.unwrap();
+        store.parts().backend.close().await.unwrap();
     }
 }
 

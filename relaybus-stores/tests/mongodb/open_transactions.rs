@@ -52,22 +52,28 @@ impl Work {
         publish().timer("t").await.unwrap();
         doom();
         match self {
-            Self::Receive => drop(store.append_alone(&batch([event("received")], at(0))).await),
+            Self::Receive => drop(
+                store
+                    .parts()
+                    .outbox
+                    .append_alone(&batch([event("received")], at(0)))
+                    .await,
+            ),
             Self::Publish => drop(publish().await),
             Self::SetTimer => drop(publish().timer("t").await),
             Self::FireTimer => bus.start().await.unwrap(),
             Self::Complete => {
                 let request = relaybus::store::TurnRequest::new(at(0)).completing(&completed);
-                drop(store.turn(&mut worker.session, &request).await);
+                drop(worker.session.turn(&request).await);
             }
             Self::AdminStep => drop(
                 store
-                    .operate()
-                    .unwrap()
+                    .parts()
+                    .admin
                     .step(&step(Change::Requeue(Vec::new())))
                     .await,
             ),
-            Self::EndSession => drop(store.close_session(worker.session, at(0)).await),
+            Self::EndSession => drop(worker.session.close(at(0)).await),
         }
         std::future::pending().await
     }
@@ -128,6 +134,8 @@ async fn a_takeover_aborts_each_transaction_that_the_store_opens() {
         assert_eq!(open_transactions(&other, &app_name).await, 0, "{work:?}");
         assert_eq!(seen[0], (4, "takeover".to_owned()), "{work:?}");
         other
+            .parts()
+            .outbox
             .append_alone(&batch([event("received").key("k")], at(0)))
             .await
             .unwrap();
@@ -143,6 +151,8 @@ async fn recording_the_driver_sessions_of_many_concurrent_publishes_costs_at_mos
     for _ in 0..2 {
         let publish = async |event: Draft| {
             store
+                .parts()
+                .outbox
                 .append_alone(&batch([event.key("k")], at(0)))
                 .await
                 .unwrap()

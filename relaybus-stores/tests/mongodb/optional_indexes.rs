@@ -21,7 +21,7 @@ async fn store_without_optional_indexes(place: &Place) -> relaybus_stores::Mongo
         let drop = doc! { "dropIndexes": collection, "index": indexes };
         store.db().run_command(drop).await.unwrap();
     }
-    store.verify().await.unwrap();
+    store.parts().backend.verify().await.unwrap();
     store
 }
 

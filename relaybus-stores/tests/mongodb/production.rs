@@ -56,6 +56,8 @@ async fn the_store_works_with_low_server_limits_on_transaction_lifetime_and_pipe
     bus.publish_detached(Asked).await.unwrap();
     let dead = async || {
         store
+            .parts()
+            .admin
             .list_deliveries(&DeliveryQuery::all().status(DeliveryStatus::Dead), at(0))
             .await
             .unwrap()
@@ -149,6 +151,8 @@ async fn on_a_sharded_cluster_a_commit_wakes_the_publishing_process_at_once() {
     let (store, wakes) = (place.store().await, Arc::new(AtomicUsize::new(0)));
     let counted = wakes.clone();
     let _watching = store
+        .parts()
+        .outbox
         .watch(Arc::new(move || {
             counted.fetch_add(1, SeqCst);
         }))
@@ -232,7 +236,7 @@ async fn a_collection_with_a_default_collation_is_rejected() {
                 .contains(&format!("`{name}` has a default collation")),
             "{error}"
         );
-        assert!(store.verify().await.is_err());
+        assert!(store.parts().backend.verify().await.is_err());
     }
 }
 

@@ -8,12 +8,12 @@ use mongodb::bson::{Document, doc};
 use relaybus::clock::{Clock, SystemClock, Timestamp};
 use relaybus::store::{
     ClaimRequest, Completed, EventStore, HandlerSlots, Lease, RunPart, SessionRequest, Settled,
-    Settlement, Turn, TurnRequest, Verdict,
+    Settlement, StoreSession, Turn, TurnRequest, Verdict,
 };
 use relaybus::{
     DispatcherOptions, Envelope, Error, Event, Handler, HandlerContext, RelayBus, Result,
 };
-use relaybus_stores::mongodb::{MongoSession, MongoStore};
+use relaybus_stores::mongodb::MongoStore;
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 
@@ -23,7 +23,7 @@ use crate::kit::*;
 /// server checks reservations against the server clock.
 struct Beating {
     store: Arc<MongoStore>,
-    session: MongoSession,
+    session: Box<dyn StoreSession>,
     start: Timestamp,
 }
 
@@ -32,7 +32,8 @@ impl Beating {
         let mut request =
             SessionRequest::new(owner.to_owned(), vec![handler("plain")], LEASE, start);
         request.sweep_interval = Some(Duration::from_secs(1));
-        let session: MongoSession = store.open_session(&request).await.unwrap();
+        let session: Box<dyn StoreSession> =
+            store.parts().outbox.open_session(&request).await.unwrap();
         let store: Arc<MongoStore> = store.clone();
         Self {
             store,
@@ -55,7 +56,7 @@ impl Beating {
         let mut request = TurnRequest::new(self.at(second)).completing(&completed);
         (request.sweep, request.claim) = (true, Some(ClaimRequest::new(&slots, 10, 10)));
         request.renew = Some(self.at(second).after(LEASE));
-        self.store.turn(&mut self.session, &request).await
+        self.session.turn(&request).await
     }
 
     /// Runs a dispatch cycle, and returns the claimed event ids with their attempt counts.
@@ -118,10 +119,7 @@ async fn a_takeover_adds_no_attempt_if_the_old_worker_still_reports_a_result() {
         };
         let mut settlement = Settlement::new(a, verdict);
         settlement.rest = vec![b, c];
-        let settled = paused
-            .store
-            .settle(&mut paused.session, &[settlement], now)
-            .await;
+        let settled = paused.session.settle(&[settlement], now).await;
         assert_eq!(settled.unwrap(), [Settled::Applied]);
         assert!(matches!(paused.turn(5, &[]).await, Err(Error::SessionLost)));
         assert_eq!(peer.claim(6).await, [("a".to_owned(), attempts)]);

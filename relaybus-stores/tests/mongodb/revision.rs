@@ -27,7 +27,7 @@ async fn setup_adds_a_missing_schema_revision() {
     let place = Place::new();
     let store = place.store().await;
     collection(&store, "relaybus_meta").drop().await.unwrap();
-    store.verify().await.unwrap();
+    store.parts().backend.verify().await.unwrap();
     tokio::try_join!(store.setup(), store.setup(), store.setup()).unwrap();
     assert_eq!(marker(&store).await, (5, 5));
 
@@ -50,7 +50,11 @@ async fn a_publisher_must_read_meta_but_needs_no_other_privilege_on_it() {
     });
     let never_started = bus().unwrap();
     let published = never_started.publish_detached(Note {}).await.map(drop);
-    for rejected in [store.setup().await, store.verify().await, published] {
+    for rejected in [
+        store.setup().await,
+        store.parts().backend.verify().await,
+        published,
+    ] {
         let error = rejected.unwrap_err().to_string();
         assert!(error.contains("grant it `find`"), "{error}");
     }
@@ -81,11 +85,11 @@ async fn a_newer_schema_revision_is_accepted_until_it_raises_the_minimum_reader(
     let create = doc! { "createIndexes": "relaybus_outbox", "indexes": [redefined] };
     store.db().run_command(create).await.unwrap();
     store.setup().await.unwrap();
-    store.verify().await.unwrap();
+    store.parts().backend.verify().await.unwrap();
     assert_eq!(marker(&store).await, (5, 9));
 
     set(&store, doc! { "version": 9_i64 }).await;
-    for rejected in [store.setup().await, store.verify().await] {
+    for rejected in [store.setup().await, store.parts().backend.verify().await] {
         let error = rejected.unwrap_err().to_string();
         assert!(error.contains("upgrade the program"), "{error}");
     }

@@ -100,6 +100,8 @@ async fn a_standalone_server_is_rejected_with_instructions() {
     );
     says(
         &store
+            .parts()
+            .outbox
             .append_alone(&batch(fresh(1), at(0)))
             .await
             .unwrap_err(),
@@ -116,16 +118,27 @@ async fn no_session_opens_without_the_lane_ownership_index() {
         .connect(url())
         .await
         .unwrap();
-    says(&store.verify().await.unwrap_err(), "`app_outbox`");
+    says(
+        &store.parts().backend.verify().await.unwrap_err(),
+        "`app_outbox`",
+    );
     store.setup().await.unwrap();
     collection(&store, "app_sessions")
         .drop_index("own")
         .await
         .unwrap();
     let request = SessionRequest::new("one", vec![], LEASE, at(0));
-    says(&store.open_session(&request).await.unwrap_err(), "`own`");
+    says(
+        &store
+            .parts()
+            .outbox
+            .open_session(&request)
+            .await
+            .unwrap_err(),
+        "`own`",
+    );
     store.setup().await.unwrap();
-    store.open_session(&request).await.unwrap();
+    store.parts().outbox.open_session(&request).await.unwrap();
 }
 
 /// Closing the store leaves the client open.
@@ -151,7 +164,7 @@ async fn startup_does_not_wait_for_purge_and_admin_indexes_to_be_built() {
     let lost = ["dead", "age", "dead_order", "failing"];
     let drop = doc! { "dropIndexes": "relaybus_outbox", "index": lost.to_vec() };
     store.db().run_command(drop).await.unwrap();
-    let admin = store.operate().unwrap();
+    let admin = &*store.parts().admin;
     let shown = admin.database_problems(at(0)).await.unwrap().remove(0);
     for name in lost.into_iter().chain(["history"]) {
         let name = format!("relaybus_outbox.{name}");
@@ -192,7 +205,7 @@ async fn startup_does_not_wait_for_purge_and_admin_indexes_to_be_built() {
     assert_eq!(newest.items.len(), 2);
     assert_eq!(admin.count_completed().await.unwrap(), 0);
     let request = SessionRequest::new("one", vec![], LEASE, at(0));
-    store.open_session(&request).await.unwrap();
+    store.parts().outbox.open_session(&request).await.unwrap();
     let hinted = doc! { "count": "relaybus_outbox", "query": { "at": 0 }, "hint": "age" };
     store.db().run_command(hinted.clone()).await.unwrap_err();
 

@@ -45,7 +45,7 @@ async fn setup_rejects_every_shard_key_but_the_id() {
             .run_command(shard)
             .await
             .unwrap();
-        for checked in [store.setup().await, store.verify().await] {
+        for checked in [store.setup().await, store.parts().backend.verify().await] {
             let names_a_key =
                 checked.map_err(|error| error.to_string().contains(r#"{ _id: "hashed" }"#));
             assert_eq!(

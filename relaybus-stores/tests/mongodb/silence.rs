@@ -8,15 +8,15 @@ use std::time::{Duration, Instant};
 use mongodb::ClientSession;
 use mongodb::bson::doc;
 use relaybus::store::{
-    ClaimRequest, EventStore, HandlerSlots, SessionRequest, StoreTransaction, TransactionOptions,
-    Turn, TurnRequest,
+    ClaimRequest, EventStore, HandlerSlots, SessionRequest, StoreSession, StoreTransaction,
+    TransactionOptions, Turn, TurnRequest,
 };
 use relaybus::{
     BoxError, DispatcherOptions, Envelope, Event, Handler, HandlerContext, RelayBus, Result, State,
     consumer,
 };
 use relaybus_servers::mongodb::Mongodb;
-use relaybus_stores::mongodb::{MongoOptions, MongoSession, MongoStore};
+use relaybus_stores::mongodb::{MongoOptions, MongoStore};
 use serde::{Deserialize, Serialize};
 
 use crate::kit::*;
@@ -25,7 +25,7 @@ use crate::proxy::Fault;
 /// A session of the handlers `plain` and `tx`, which sweeps when the test says so.
 pub struct Sweeper {
     store: Arc<MongoStore>,
-    pub session: MongoSession,
+    pub session: Box<dyn StoreSession>,
 }
 
 impl Sweeper {
@@ -58,7 +58,7 @@ impl Sweeper {
         request.transactional = transactional.iter().copied().map(handler).collect();
         Self {
             store: store.clone(),
-            session: store.open_session(&request).await.unwrap(),
+            session: store.parts().outbox.open_session(&request).await.unwrap(),
         }
     }
 
@@ -70,7 +70,7 @@ impl Sweeper {
         let slots = ["plain", "tx"].map(|name| HandlerSlots::new(handler(name), 10));
         let mut request = TurnRequest::new(at(second));
         (request.sweep, request.claim) = (true, Some(ClaimRequest::new(&slots, 10, run_length)));
-        self.store.turn(&mut self.session, &request).await
+        self.session.turn(&request).await
     }
 
     /// Sweeps once per second. Returns each takeover and claim, with the second at which it happened.
@@ -214,7 +214,7 @@ async fn a_live_worker_is_not_taken_over_repeatedly_for_missed_heartbeats() {
     for second in (20..=620).step_by(2) {
         let mut request = TurnRequest::new(at(second));
         (request.sweep, request.renew) = (true, Some(at(second).after(LEASE)));
-        store.turn(&mut blocking.session, &request).await.unwrap();
+        blocking.session.turn(&request).await.unwrap();
     }
     let mut peer = Sweeper::open_at(&other, Some(1), 620).await;
     assert_eq!(peer.sweep_all(621..=626).await, said(&[(624, "takeover")]));

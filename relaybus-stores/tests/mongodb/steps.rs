@@ -65,7 +65,7 @@ impl Scene {
             None
         });
         let operator = async {
-            let record = self.operator.operate().unwrap().step(step).await.unwrap();
+            let record = self.operator.parts().admin.step(step).await.unwrap();
             self.proxy.heal();
             record.count
         };
@@ -80,7 +80,7 @@ impl Scene {
     /// Returns the remaining deliveries of the event `a`, or `None` if the event was deleted.
     async fn left(&self) -> Option<Vec<Delivery>> {
         let id = EventId::new("a").unwrap();
-        let located = self.store.operate().unwrap().locate(&id).await.unwrap();
+        let located = self.store.parts().admin.locate(&id).await.unwrap();
         Some(located?.deliveries)
     }
 
@@ -164,8 +164,8 @@ async fn a_purge_deletes_nothing_that_an_admin_action_has_made_pending() {
         scene.nth = Some(0);
         while scene.next([event("a")]).await {
             store
-                .operate()
-                .unwrap()
+                .parts()
+                .admin
                 .step(&scene.give_up().await)
                 .await
                 .unwrap();
@@ -173,9 +173,11 @@ async fn a_purge_deletes_nothing_that_an_admin_action_has_made_pending() {
             let change = if is_requeue {
                 Change::Requeue(vec![(dead, at(10))])
             } else {
-                Change::Deliver(DeliveryId::new(handler("i"), dead.id.event_id().clone()))
+                Change::deliver(DeliveryId::new(handler("i"), dead.id.event_id().clone()))
             };
-            let (hits, purged) = scene.race(&step(change), store.purge(&purge)).await;
+            let (hits, purged) = scene
+                .race(&step(change), store.parts().retention.purge(&purge))
+                .await;
             assert_eq!(hits + purged.unwrap().events, 1);
             assert_eq!(scene.left().await.unwrap_or_default().len() as u64, hits);
         }
@@ -205,13 +207,13 @@ async fn a_delivery_reassigned_during_a_duplicate_publish_runs_once_and_before_l
 async fn an_admin_change_that_is_sent_twice_concurrently_applies_once() {
     let mut scene = Scene::new().await;
     let store = Arc::clone(&scene.store);
-    let admin = store.operate().unwrap();
+    let admin = &*store.parts().admin;
     while scene.next(fresh(3)).await {
         let (same, other) = (hand_over(), step(Change::Discard(Vec::new())));
         let rivals = async { tokio::try_join!(admin.step(&same), admin.step(&other)).unwrap() };
         let (hits, (same, other)) = scene.race(&same, rivals).await;
         assert_eq!((hits, same.count, same.number + other.number), (1, 1, 3));
-        let backlog = store.backlog().await.unwrap();
+        let backlog = store.parts().admin.backlog().await.unwrap();
         assert_eq!((backlog[0].unfinished, backlog[1].unfinished), (2, 1));
     }
 }
@@ -229,16 +231,16 @@ async fn a_delayed_purge_keeps_an_event_that_got_a_new_delivery_meanwhile() {
     let mut purge = PurgeRequest::new(10);
     purge.completed_before = Some(at(86_400));
     scene.proxy.harm_next("delete", Fault::Held(TOOK_TOO_LONG));
-    scene.operator.purge(&purge).await.unwrap_err();
+    scene
+        .operator
+        .parts()
+        .retention
+        .purge(&purge)
+        .await
+        .unwrap_err();
 
     append(&*scene.store, [event("a")], at(2)).await;
-    scene
-        .store
-        .operate()
-        .unwrap()
-        .step(&hand_over())
-        .await
-        .unwrap();
+    scene.store.parts().admin.step(&hand_over()).await.unwrap();
     scene.proxy.deliver().await;
     assert!(scene.left().await.is_some());
 }

@@ -66,7 +66,7 @@ async fn an_admin_action_wakes_every_worker() {
         reason,
     };
     let pause = step(Change::Pause(pause));
-    operator.operate().unwrap().step(&pause).await.unwrap();
+    operator.parts().admin.step(&pause).await.unwrap();
     until("all claim", async || {
         claims().all(|count| count.load(SeqCst) > 0)
     })
@@ -169,7 +169,7 @@ mod fleet {
         };
         hold_majority("alwaysOn").await;
         let batch = due_now([next_event().fresh()]);
-        let (published, ()) = tokio::join!(publisher.append_alone(&batch), async {
+        let (published, ()) = tokio::join!(publisher.parts().outbox.append_alone(&batch), async {
             until("the insert", async || {
                 count(&publisher, "relaybus_outbox").await == 1
             })

@@ -60,7 +60,7 @@ async fn a_stalled_publish_creates_a_delivery_for_a_handler_that_subscribed_mean
             let options = options.take_if(|_| name == "insert")?;
             let register = async move {
                 let other = options.connect(url()).await.unwrap();
-                let subscriptions = other.subscription_store().unwrap();
+                let subscriptions = &*other.parts().subscriptions;
                 let new = Subscription::new(handler("new"), Note::TYPE, at(0));
                 subscriptions.add_subscriptions(&[new]).await.unwrap();
                 subscriptions.advance_version().await.unwrap();
@@ -86,8 +86,8 @@ async fn a_stalled_publish_creates_a_delivery_for_a_handler_that_subscribed_mean
             bus.publish_detached(Note {}).await.unwrap()
         };
         let stored = store
-            .operate()
-            .unwrap()
+            .parts()
+            .admin
             .locate(&receipt.id)
             .await
             .unwrap()
@@ -112,6 +112,6 @@ async fn a_publish_survives_a_lost_connection_during_each_of_its_reads() {
     });
     let mut batch = batch(fresh(1), at(0));
     batch.subscriptions_version = Some(0);
-    store.append_alone(&batch).await.unwrap();
+    store.parts().outbox.append_alone(&batch).await.unwrap();
     assert_eq!(count(&store, "relaybus_outbox").await, 1);
 }

@@ -41,8 +41,12 @@ async fn the_timer_collection_is_created_and_required_only_if_timers_are_enabled
         (command.get_str(name).ok() == Some("relaybus_timers")).then_some(Fault::Held(8))
     });
     plain.setup().await.unwrap();
-    plain.verify().await.unwrap();
-    let listed = plain.list_timers(&TimerQuery::new(at(0), 1)).await;
+    plain.parts().backend.verify().await.unwrap();
+    let listed = plain
+        .parts()
+        .outbox
+        .list_timers(&TimerQuery::new(at(0), 1))
+        .await;
     assert_eq!(listed.unwrap_err().code(), "RELAYBUS_CONFIGURATION");
 
     let store = place
@@ -51,13 +55,19 @@ async fn the_timer_collection_is_created_and_required_only_if_timers_are_enabled
         .connect(&place.url)
         .await
         .unwrap();
-    let message: String = store.verify().await.unwrap_err().to_string();
+    let message: String = store
+        .parts()
+        .backend
+        .verify()
+        .await
+        .unwrap_err()
+        .to_string();
     assert!(
         message.contains("`relaybus_timers` does not exist") && message.contains("setup --timers"),
         "{message}"
     );
     store.setup().await.unwrap();
-    store.verify().await.unwrap();
+    store.parts().backend.verify().await.unwrap();
 }
 
 #[tokio::test]
@@ -103,6 +113,8 @@ async fn a_timer_delay_is_measured_by_the_server_clock() {
     let (store, _) = open(&place).await;
     let due = async || {
         store
+            .parts()
+            .outbox
             .server_time()
             .await
             .unwrap()
@@ -190,6 +202,8 @@ async fn setting_or_polling_timers_costs_one_command() {
     store.setup().await.unwrap();
     let counter: Arc<AtomicUsize> = Arc::clone(&wakeups);
     let _watch = store
+        .parts()
+        .outbox
         .watch(Arc::new(move || _ = counter.fetch_add(1, Ordering::SeqCst)))
         .await;
     proxy.take();
@@ -197,6 +211,8 @@ async fn setting_or_polling_timers_costs_one_command() {
     assert_eq!(proxy.names(), ["findAndModify", "commitTransaction"]);
     assert_eq!(
         store
+            .parts()
+            .outbox
             .list_timers(&TimerQuery::new(at(-1), 100))
             .await
             .unwrap(),
@@ -225,7 +241,7 @@ async fn a_timer_poll_examines_only_one_page() {
     ] {
         let mut query = TimerQuery::new(at(due_by), 10);
         query.after = after.map(|name| (at(0), name.to_owned()));
-        let (page, examined) = profiled(store.db(), store.list_timers(&query)).await;
+        let (page, examined) = profiled(store.db(), store.parts().outbox.list_timers(&query)).await;
         assert_eq!(page.unwrap().len(), rows);
         assert!(examined <= 15, "{examined} for {query:?}");
     }

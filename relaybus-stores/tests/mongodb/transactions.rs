@@ -276,7 +276,7 @@ async fn a_write_conflict_or_lost_connection_does_not_count_as_a_failed_attempt(
     }
     bus.start().await.unwrap();
     until("all are handled", async || {
-        observer.backlog().await.unwrap().is_empty()
+        observer.parts().admin.backlog().await.unwrap().is_empty()
     })
     .await;
     assert_eq!(
@@ -329,7 +329,10 @@ async fn an_aborted_or_interrupted_transaction_cannot_commit() {
         .await
         .unwrap_err();
     ended.commit().await.unwrap_err();
-    assert_eq!(store.inspect(&lease).await.unwrap(), LeaseState::Held);
+    assert_eq!(
+        store.parts().outbox.inspect(&lease).await.unwrap(),
+        LeaseState::Held
+    );
 
     let mut torn = begin(&*store).await;
     assert!(
@@ -459,11 +462,14 @@ async fn the_store_classifies_a_driver_error_wrapped_in_an_anyhow_error() {
         ),
     ];
     for (error, fault) in errors {
-        assert_eq!(store.fault_in(&error), fault, "{error}");
-        let is_transient: bool = store.is_serialization_failure(&error);
+        assert_eq!(store.parts().backend.fault_in(&error), fault, "{error}");
+        let is_transient: bool = store.parts().backend.is_serialization_failure(&error);
         let hidden: BoxError = anyhow::Error::new(error).into();
-        assert_eq!(store.fault_in(&*hidden), fault, "{hidden}");
-        assert_eq!(store.is_serialization_failure(&*hidden), is_transient);
+        assert_eq!(store.parts().backend.fault_in(&*hidden), fault, "{hidden}");
+        assert_eq!(
+            store.parts().backend.is_serialization_failure(&*hidden),
+            is_transient
+        );
     }
 }
 

@@ -168,7 +168,7 @@ async fn envelopes_dead_letters_and_the_history_are_migrated() {
         dead.last_error.unwrap(),
         r#"{"name":"Error","message":"no"}"#
     );
-    let groups = store.operate().unwrap().dead_groups(None, 5, 5);
+    let groups = store.parts().admin.dead_groups(None, 5, 5);
     let kind = ErrorId::of(dead.id.handler(), r#"{"name":"Error","message":"no"}"#);
     assert_eq!(groups.await.unwrap()[0].error_id, kind);
     bus.requeue(&[dead.id]).await.unwrap();
@@ -201,7 +201,13 @@ async fn concurrent_setups_finish_an_interrupted_migration() {
     let error = store.setup().await.unwrap_err().to_string();
     assert!(error.contains("`status` of the event `e250`"), "{error}");
     assert!(count(&store, "relaybus_outbox").await > 0);
-    let error = store.verify().await.unwrap_err().to_string();
+    let error = store
+        .parts()
+        .backend
+        .verify()
+        .await
+        .unwrap_err()
+        .to_string();
     assert!(error.contains("not been migrated yet"), "{error}");
 
     let mend = doc! { "$set": { "status": "pending" } };
@@ -210,7 +216,7 @@ async fn concurrent_setups_finish_an_interrupted_migration() {
         .await
         .unwrap();
     try_join_all((0..4).map(|_| store.setup())).await.unwrap();
-    store.verify().await.unwrap();
+    store.parts().backend.verify().await.unwrap();
 
     // All deliveries have the same sequence number, but pagination must still list each one once.
     let (bus, _) = started(&store).await;
@@ -237,7 +243,7 @@ async fn setup_rejects_old_data_that_was_restored_without_indexes() {
     let store = old(&place, place.options(), events, deliveries).await;
     let restored = collection(&store, "relaybus_deliveries");
     restored.drop_indexes().await.unwrap();
-    for rejected in [store.setup().await, store.verify().await] {
+    for rejected in [store.setup().await, store.parts().backend.verify().await] {
         let error = rejected.unwrap_err().to_string();
         assert!(error.contains("createIndex"), "{error}");
     }

@@ -16,6 +16,8 @@ pub async fn watch(store: &MongoStore) -> (Option<WatchGuard>, UnboundedReceiver
     let (wake, woken) = unbounded_channel();
     (
         store
+            .parts()
+            .outbox
             .watch(Arc::new(move || _ = wake.send(())))
             .await
             .unwrap(),
@@ -121,12 +123,7 @@ async fn an_admin_action_from_another_process_takes_effect_without_a_sweep() {
         reason,
     };
     for (change, paused, runs) in [(Change::Pause(pause), 1, 0), (Change::Resume(target), 0, 2)] {
-        operator
-            .operate()
-            .unwrap()
-            .step(&step(change))
-            .await
-            .unwrap();
+        operator.parts().admin.step(&step(change)).await.unwrap();
         next(&mut woken).await;
         let turn = worker.send(&request).await.unwrap();
         assert_eq!(
@@ -156,7 +153,8 @@ mod fleet {
             store(&place).await,
         ];
         let (publisher, fleet) = (store(&place).await, Fleet::start(stores, 3).await);
-        let detached = async |batch| drop(publisher.append_alone(&batch).await.unwrap());
+        let detached =
+            async |batch| drop(publisher.parts().outbox.append_alone(&batch).await.unwrap());
         fleet.wakes_only_the_owner("detached", detached).await;
         let in_ours = async |batch| {
             let mut transaction = begin(&publisher).await;

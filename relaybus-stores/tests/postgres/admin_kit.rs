@@ -28,7 +28,7 @@ impl Desk {
     }
 
     pub fn admin(&self) -> &dyn AdminStore {
-        self.store.operate().unwrap()
+        &*self.store.parts().admin
     }
 
     /// Runs SQL in which `@` stands for the schema and table prefix. An open transaction lasts as long as the returned
@@ -63,7 +63,7 @@ impl Desk {
 
     /// Closes the store, and waits until the server's statistics include what its connections have read.
     pub async fn close_and_await_statistics(&self) {
-        self.store.close().await.unwrap();
+        self.store.parts().backend.close().await.unwrap();
         self.until(0, "true").await;
         if connect().await.server_version_num() < Some(150_000) {
             // sleep: before version 15, a session may read statistics that are up to 500 ms old.
@@ -77,7 +77,12 @@ impl Desk {
 
     pub async fn publish(&self, id: &str, key: Option<&str>, to: &str) {
         let batch = AppendBatch::new(vec![event(id, key, &[to], at(0))], at(0));
-        self.store.append_alone(&batch).await.unwrap();
+        self.store
+            .parts()
+            .outbox
+            .append_alone(&batch)
+            .await
+            .unwrap();
     }
 
     /// Creates a dead letter for the handler `h`.
@@ -104,7 +109,7 @@ impl Desk {
 
     pub fn start(&self, step: Step) -> JoinHandle<Record> {
         let store = self.store.clone();
-        tokio::spawn(async move { store.operate().unwrap().step(&step).await.unwrap() })
+        tokio::spawn(async move { store.parts().admin.step(&step).await.unwrap() })
     }
 
     /// Applies `change` as an admin action, and returns the number of affected rows.
@@ -123,7 +128,7 @@ pub fn step(change: Change) -> Step {
         plan: format!("{:032x}", fastrand::u128(..)),
         steps_before: 0,
         body: "{}".to_owned(),
-        change,
+        changes: vec![(change, at(1))],
         is_last: true,
         now: at(1),
     }

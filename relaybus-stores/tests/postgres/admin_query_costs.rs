@@ -95,7 +95,7 @@ impl Crowd {
         let read = read.fetch_one(&mut connect().await).await.unwrap();
         let before = std::mem::replace(&mut self.read, read);
         self.desk.store = open(&self.desk.schema);
-        self.desk.store.server_time().await.unwrap();
+        self.desk.store.parts().outbox.server_time().await.unwrap();
         self.since = Instant::now();
         (read.0 - before.0, read.1 - before.1)
     }
@@ -220,13 +220,13 @@ impl Crowd {
             Change::Discard(vec![only(Part::DeadOfOneKindAndTime).await]),
             Change::RunNow(Box::new(only(Part::DelayedToOneTime).await)),
             Change::GiveUp(Box::new(only(Part::OfOneKey).await), ERROR.to_owned()),
-            Change::Deliver(name("late", Part::Due)),
+            Change::deliver(name("late", Part::Due)),
         ] {
             assert_eq!(desk.act(change).await, 1);
         }
         let ids = [name("h", Part::OfOneKey), name("h", Part::Due)];
         self.took("six steps", 100, 700).await;
-        let answers = self.desk.store.requeue(&ids, at(1)).await.unwrap();
+        let answers = self.desk.store.parts().requeue(&ids, at(1)).await.unwrap();
         assert_eq!(answers, [Requeued::Requeued, Requeued::NotDead]);
         self.took("requeue", 2_100, 150).await;
     }

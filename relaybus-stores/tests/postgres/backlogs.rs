@@ -57,15 +57,17 @@ async fn claims_skip_the_backlog_of_an_unknown_handler() {
     let store = store(&schema).await;
     let mut crowd = named(&["crowd"], None, at(0));
     crowd.events[0].handlers = [handler("unknown")].into();
-    store.append_alone(&crowd).await.unwrap();
+    store.parts().outbox.append_alone(&crowd).await.unwrap();
     multiply(&schema, "crowd").await;
     store
+        .parts()
+        .outbox
         .append_alone(&named(&["x"], None, at(1)))
         .await
         .unwrap();
     let mut worker = Worker::new(&store, &["h"], at(2)).await;
     assert_eq!(turns_until(&mut worker, "x", 10, 1).await, 1);
-    store.close().await.unwrap();
+    store.parts().backend.close().await.unwrap();
 }
 
 #[tokio::test]
@@ -74,16 +76,18 @@ async fn claims_skip_the_backlog_of_a_handler_at_its_limit() {
     let store = store(&schema).await;
     let mut crowd = named(&["crowd"], None, at(0));
     crowd.events[0].handlers = [handler("full")].into();
-    store.append_alone(&crowd).await.unwrap();
+    store.parts().outbox.append_alone(&crowd).await.unwrap();
     multiply(&schema, "crowd").await;
     store
+        .parts()
+        .outbox
         .append_alone(&named(&["x"], None, at(1)))
         .await
         .unwrap();
     let mut worker = Worker::new(&store, &["full", "h"], at(2)).await;
     worker.slots[0].limit = 0;
     assert_eq!(turns_until(&mut worker, "x", 10, 1).await, 1);
-    store.close().await.unwrap();
+    store.parts().backend.close().await.unwrap();
 }
 
 #[tokio::test]
@@ -91,6 +95,8 @@ async fn claims_skip_the_backlog_of_a_blocked_key() {
     let schema = Schema::new();
     let store = store(&schema).await;
     store
+        .parts()
+        .outbox
         .append_alone(&named(&["head"], Some("blocked"), at(0)))
         .await
         .unwrap();
@@ -106,6 +112,8 @@ async fn claims_skip_the_backlog_of_a_blocked_key() {
         .await;
     // The events below are due later than the whole backlog, so a scan by due time would reach the backlog first.
     store
+        .parts()
+        .outbox
         .append_alone(&named(&["unkeyed"], None, at(2)))
         .await
         .unwrap();
@@ -114,6 +122,8 @@ async fn claims_skip_the_backlog_of_a_blocked_key() {
         "unkeyed deliveries have an index of their own"
     );
     store
+        .parts()
+        .outbox
         .append_alone(&named(&["keyed"], Some("other"), at(3)))
         .await
         .unwrap();
@@ -122,7 +132,7 @@ async fn claims_skip_the_backlog_of_a_blocked_key() {
         turns <= 20,
         "another key's head took {turns} turns behind {CROWD} followers"
     );
-    store.close().await.unwrap();
+    store.parts().backend.close().await.unwrap();
 }
 
 #[tokio::test]
@@ -131,13 +141,15 @@ async fn claims_skip_a_backlog_that_is_due_next_week() {
     let store = store(&schema).await;
     let mut crowd = named(&["crowd"], None, at(0));
     crowd.events[0].due_at = at(700_000);
-    store.append_alone(&crowd).await.unwrap();
+    store.parts().outbox.append_alone(&crowd).await.unwrap();
     multiply(&schema, "crowd").await;
     store
+        .parts()
+        .outbox
         .append_alone(&named(&["x"], None, at(1)))
         .await
         .unwrap();
     let mut worker = Worker::new(&store, &["h"], at(2)).await;
     assert_eq!(turns_until(&mut worker, "x", 10, 1).await, 1);
-    store.close().await.unwrap();
+    store.parts().backend.close().await.unwrap();
 }

@@ -72,7 +72,7 @@ async fn blocked_keys_cost_few_buffers_and_claims_are_light_again_afterwards() {
                 failures.push(name);
             }
             worker.close(at(200)).await;
-            store.close().await.unwrap();
+            store.parts().backend.close().await.unwrap();
         }
     }
     assert!(failures.is_empty(), "{failures:?}");
@@ -111,11 +111,11 @@ async fn block(worker: &mut Worker<PostgresStore>, blocker: Blocker, rows: usize
             plan: format!("{key:032x}"),
             steps_before: 0,
             body: "{}".into(),
-            change: Change::Pause(pause),
+            changes: vec![(Change::Pause(pause), at(1))],
             is_last: true,
             now: at(1),
         };
-        store.operate().unwrap().step(&step).await.unwrap();
+        store.parts().admin.step(&step).await.unwrap();
     }
     append(&*store, (keys..keys + rows).map(draft), at(2)).await;
 }

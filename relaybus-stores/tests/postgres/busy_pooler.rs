@@ -3,7 +3,7 @@
 use std::time::{Duration, SystemTime};
 
 use relaybus::publish::{Publish, PublishAll};
-use relaybus::store::{EventStore, forward_store};
+use relaybus::store::{EventStore, Intercepted, Interceptor, Part};
 use relaybus::{DispatcherOptions, Error, Event, Handler, RelayBus};
 use relaybus_servers::pgbouncer::Pooler;
 use relaybus_servers::wait::until;
@@ -180,31 +180,28 @@ async fn a_publish_that_cannot_read_the_subscriptions_triggers_a_background_relo
         .unwrap();
 }
 
-/// A store wrapper that panics if a publish would need a second connection. If the `bool` is true, `server_time` is
-/// allowed, because `publish_detached` calls it before taking a connection.
-struct OneConnection(PostgresStore, bool);
+type OneConnection = Intercepted<PostgresStore, Watchdog>;
 
-impl OneConnection {
-    async fn call<T>(
-        &self,
+/// Panics if a publish would need a second connection. If the `bool` is true, `server_time` is
+/// allowed, because `publish_detached` calls it before taking a connection.
+struct Watchdog(bool);
+
+impl Interceptor for Watchdog {
+    const KEEPS_CLOCK: bool = true;
+
+    async fn call<'a, T: Send + 'a>(
+        &'a self,
+        _: Part,
         operation: &'static str,
-        work: impl Future<Output = Result<T, Error>>,
-    ) -> Result<T, Error> {
+        work: impl Future<Output = relaybus::Result<T>> + Send + 'a,
+    ) -> relaybus::Result<T> {
         let allowed = ["begin", "append", "append_alone", "put_timer"];
         assert!(
-            allowed.contains(&operation) || self.1 && operation == "server_time",
+            allowed.contains(&operation) || self.0 && operation == "server_time",
             "a publish called {operation}"
         );
         work.await
     }
-}
-
-impl EventStore for OneConnection {
-    type Family = <PostgresStore as EventStore>::Family;
-    type Transaction = <PostgresStore as EventStore>::Transaction;
-    type Session = <PostgresStore as EventStore>::Session;
-
-    forward_store!(0, through call);
 }
 
 #[derive(Clone, Copy)]
@@ -280,9 +277,12 @@ async fn no_form_of_publishing_or_cancelling_needs_a_second_connection() {
         let store = PostgresStore::with_options(pooled)
             .schema(&schema.name)
             .timers(true);
-        RelayBus::builder(OneConnection(store.build().unwrap(), place == "detached"))
-            .build()
-            .unwrap()
+        RelayBus::builder(OneConnection::new(
+            store.build().unwrap(),
+            Watchdog(place == "detached"),
+        ))
+        .build()
+        .unwrap()
     };
     let outdated = ["sqlx", "bus", "detached"].map(|place| (place, new_bus(place)));
     for (number, form) in FORMS.iter().enumerate() {
@@ -301,7 +301,7 @@ async fn no_form_of_publishing_or_cancelling_needs_a_second_connection() {
                     "form {number}, {place}: {result:?}"
                 );
             }
-            new.store().0.close().await.unwrap();
+            new.store().0.parts().backend.close().await.unwrap();
         }
     }
 }

@@ -51,6 +51,8 @@ async fn a_steady_workload_takes_one_claim_statement_per_cycle() {
                     .unwrap();
             }
             store
+                .parts()
+                .outbox
                 .append_alone(&fresh(cycle * events, events, key, &["h"], at(1)))
                 .await
                 .unwrap();
@@ -66,6 +68,6 @@ async fn a_steady_workload_takes_one_claim_statement_per_cycle() {
             .await
             .unwrap();
         assert_eq!(counts.map(i64::unsigned_abs), expected, "{name}");
-        store.close().await.unwrap();
+        store.parts().backend.close().await.unwrap();
     }
 }

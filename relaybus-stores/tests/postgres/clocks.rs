@@ -77,6 +77,8 @@ async fn server_time_returns_the_current_time() {
     let store = schema.builder().build().unwrap();
     let before = Timestamp::from(std::time::SystemTime::now());
     let told = store
+        .parts()
+        .outbox
         .server_time()
         .await
         .unwrap()
@@ -86,7 +88,7 @@ async fn server_time_returns_the_current_time() {
         told >= before && told.since(before) < Duration::from_secs(60),
         "{told} after {before}"
     );
-    store.close().await.unwrap();
+    store.parts().backend.close().await.unwrap();
 }
 
 /// A process that only publishes does not have to start its bus. Its events must still be due immediately.
@@ -105,7 +107,7 @@ async fn a_bus_that_was_not_started_also_uses_the_servers_time() {
         .await
         .expect("now, not in an hour");
     assert_eq!(number, Some(7));
-    publishes.store().close().await.unwrap();
+    publishes.store().parts().backend.close().await.unwrap();
     works.stop().await.unwrap();
 }
 
@@ -278,7 +280,7 @@ async fn a_jump_of_the_servers_clock_delays_no_event() {
             }
         }
         works.stop().await.unwrap();
-        publishes.store().close().await.unwrap();
+        publishes.store().parts().backend.close().await.unwrap();
         server.drop().await;
     }
 }
@@ -290,15 +292,15 @@ async fn a_worker_finds_what_was_stored_before_the_clock_went_back() {
     let mut server = ServerClock::new(&schema).await;
     let store = server.store(&schema.name);
     store.setup().await.unwrap();
-    let now = store.server_time().await.unwrap().unwrap();
+    let now = store.parts().outbox.server_time().await.unwrap().unwrap();
     let mut worker = crate::kit::Worker::new(&store, &["h"], now).await;
     let mut batch = crate::kit::named(&["e1", "e2"], Some("k"), now);
     batch.by_store_clock = true;
-    store.append_alone(&batch).await.unwrap();
+    store.parts().outbox.append_alone(&batch).await.unwrap();
     server.step(-HOUR).await;
-    let now = store.server_time().await.unwrap().unwrap();
+    let now = store.parts().outbox.server_time().await.unwrap().unwrap();
     assert_eq!(crate::kit::ids(&worker.claim(10, now).await), ["e1"]);
-    store.close().await.unwrap();
+    store.parts().backend.close().await.unwrap();
     server.drop().await;
 }
 
@@ -310,6 +312,8 @@ async fn a_worker_waits_a_full_lease_before_taking_over_a_session_that_uses_anot
     let store = schema.builder().build().unwrap();
     store.setup().await.unwrap();
     store
+        .parts()
+        .outbox
         .append_alone(&crate::kit::named(&["e1"], None, crate::kit::at(0)))
         .await
         .unwrap();
@@ -331,7 +335,7 @@ async fn a_worker_waits_a_full_lease_before_taking_over_a_session_that_uses_anot
         );
     }
     assert_eq!(heir.claim(1, crate::kit::at(far + 32)).await.len(), 1);
-    store.close().await.unwrap();
+    store.parts().backend.close().await.unwrap();
 }
 
 /// Runs itself as a child process, whose output the test harness captures as it does for a user's passing test.
@@ -395,6 +399,6 @@ async fn run_delayed(store: impl EventStore, clock: FakeClock) -> (usize, usize)
             .unwrap();
     }
     let by_action: usize = bus.drain().await.unwrap();
-    bus.store().close().await.unwrap();
+    bus.store().parts().backend.close().await.unwrap();
     (by_clock, by_action)
 }

@@ -147,9 +147,9 @@ async fn a_worker_warns_once_if_setup_has_not_added_the_completion_functions() {
         crate::kit::at(0),
     );
     for expected in [0, 1, 1] {
-        store.verify().await.unwrap();
-        let session = store.open_session(&request).await.unwrap();
-        store.close_session(session, request.now).await.unwrap();
+        store.parts().backend.verify().await.unwrap();
+        let session = store.parts().outbox.open_session(&request).await.unwrap();
+        session.close(request.now).await.unwrap();
         assert_eq!(warnings.count(SLOWER), expected);
         run(format!(
             "DROP FUNCTION IF EXISTS {}.relaybus_complete_v2",
@@ -211,6 +211,8 @@ async fn a_reused_connection_has_only_the_settings_of_its_current_transaction() 
     let store = schema.builder().build().unwrap();
     store.setup().await.unwrap();
     store
+        .parts()
+        .outbox
         .append_alone(&named(&["e"], None, at(0)))
         .await
         .unwrap();
@@ -251,5 +253,5 @@ async fn a_reused_connection_has_only_the_settings_of_its_current_transaction() 
     next.commit().await.unwrap();
     drop(other);
     // `close` waits for every connection, including the one that the store holds for its next transaction.
-    store.close().await.unwrap();
+    store.parts().backend.close().await.unwrap();
 }

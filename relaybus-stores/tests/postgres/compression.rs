@@ -25,12 +25,22 @@ async fn old_and_new_payloads_are_readable_after_enabling_lz4() {
     let desk = Desk::new().await;
     desk.run("ALTER TABLE @events ALTER COLUMN payload SET COMPRESSION pglz")
         .await;
-    desk.store.append_alone(&large("a")).await.unwrap();
+    desk.store
+        .parts()
+        .outbox
+        .append_alone(&large("a"))
+        .await
+        .unwrap();
 
     desk.run(&alter.unwrap().replace("relaybus_", "@")).await;
     let restarted = open(&desk.schema);
     restarted.setup().await.unwrap();
-    restarted.append_alone(&large("b")).await.unwrap();
+    restarted
+        .parts()
+        .outbox
+        .append_alone(&large("b"))
+        .await
+        .unwrap();
 
     let query = format!(
         "SELECT pg_column_compression(payload) FROM {}.relaybus_events ORDER BY id",

@@ -172,5 +172,5 @@ async fn detached_publishes_do_not_conflict_under_a_serializable_default() {
     for publish in publishes {
         publish.await.unwrap().unwrap();
     }
-    store.close().await.unwrap();
+    store.parts().backend.close().await.unwrap();
 }

@@ -33,7 +33,7 @@ pub fn one(number: u64, key: Option<&str>) -> AppendBatch {
 }
 
 pub async fn publish(store: &PostgresStore, batch: AppendBatch) -> Result<()> {
-    store.append_alone(&batch).await.map(drop)
+    store.parts().outbox.append_alone(&batch).await.map(drop)
 }
 
 impl Held {
@@ -157,7 +157,7 @@ impl Held {
         for holding in std::mem::take(&mut self.holding) {
             holding.await.unwrap().unwrap();
         }
-        self.store.close().await.unwrap();
+        self.store.parts().backend.close().await.unwrap();
     }
 }
 
@@ -247,7 +247,9 @@ async fn different_kinds_of_event_are_inserted_by_one_statement() {
         batches.push(batch);
     }
     let before = held.proxy.counts();
-    let publishes = batches.iter().map(|batch| held.store.append_alone(batch));
+    let publishes = batches
+        .iter()
+        .map(|batch| held.store.parts().outbox.append_alone(batch));
     let (answers, ()) = tokio::join!(join_all(publishes), async { held.go_on() });
     assert_eq!(held.proxy.counts().since(&before).executed, 1);
     let deliveries = |answer: &Result<relaybus::store::Appended>| {
@@ -423,7 +425,7 @@ async fn an_event_stored_despite_a_lost_response_wakes_other_workers() {
     let worker = schema.builder().build().unwrap();
     store.setup().await.unwrap();
     let (signal, wake) = signal();
-    let guard = worker.watch(wake).await.unwrap();
+    let guard = worker.parts().outbox.watch(wake).await.unwrap();
     for number in 0..3 {
         publish(&store, one(number, None)).await.unwrap();
         woken(&signal).await;
@@ -434,6 +436,6 @@ async fn an_event_stored_despite_a_lost_response_wakes_other_workers() {
     assert!(proxy.has_lost());
     woken(&signal).await;
     drop(guard);
-    store.close().await.unwrap();
-    worker.close().await.unwrap();
+    store.parts().backend.close().await.unwrap();
+    worker.parts().backend.close().await.unwrap();
 }

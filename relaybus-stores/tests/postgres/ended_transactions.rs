@@ -140,7 +140,7 @@ async fn a_handler_that_ends_its_transaction_gets_an_error() {
             (1, effects),
             "{sql}"
         );
-        store.close().await.unwrap();
+        store.parts().backend.close().await.unwrap();
     }
 }
 
@@ -176,7 +176,7 @@ async fn savepoints_do_not_end_the_transaction() {
         number(&store, "SELECT count(*) FROM relaybus_deliveries").await,
         0
     );
-    store.close().await.unwrap();
+    store.parts().backend.close().await.unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -205,7 +205,7 @@ async fn a_closure_that_ends_its_transaction_gets_an_error() {
         1,
         "the next one works"
     );
-    store.close().await.unwrap();
+    store.parts().backend.close().await.unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -219,7 +219,7 @@ async fn the_error_suggests_reset_role_if_a_handler_leaves_the_database_role_cha
     bus.drain().await.unwrap();
     let (_, error): (u32, String) = dead_letter(&bus).await;
     assert!(error.contains("`RESET ROLE`"), "{error}");
-    store.close().await.unwrap();
+    store.parts().backend.close().await.unwrap();
 }
 
 /// Creates a table with a deferred trigger: a transaction that inserts into it loses its backend at the commit.
@@ -273,7 +273,7 @@ async fn a_delivery_is_dead_lettered_if_its_handler_keeps_killing_the_connection
             0,
             "{sql}"
         );
-        store.close().await.unwrap();
+        store.parts().backend.close().await.unwrap();
     }
 }
 
@@ -418,7 +418,7 @@ async fn a_serialization_failure_in_an_application_query_retries_the_transaction
         4,
         "one event of each"
     );
-    store.close().await.unwrap();
+    store.parts().backend.close().await.unwrap();
 }
 
 /// A deadlock is not a serialization failure, so the caller decides whether to retry.
@@ -459,5 +459,5 @@ async fn a_deadlock_does_not_retry_the_transaction() {
         .and_then(|error| error.as_database_error()?.code())
         .unwrap();
     assert_eq!((&*code, runs.into_inner()), ("40P01", 1));
-    store.close().await.unwrap();
+    store.parts().backend.close().await.unwrap();
 }

@@ -20,7 +20,7 @@ async fn calls_fail_with_the_stores_timeout_and_work_again_afterwards() {
     let pooled = options().host("127.0.0.1").port(pooler.port());
     let store = PostgresStore::with_options(pooled.clone()).schema(name);
     let store: PostgresStore = store.build().unwrap();
-    store.verify().await.unwrap();
+    store.parts().backend.verify().await.unwrap();
 
     // Other clients take every free server connection, and queue for those that the store releases.
     let mut others = tokio::task::JoinSet::new();
@@ -43,7 +43,10 @@ async fn calls_fail_with_the_stores_timeout_and_work_again_afterwards() {
 
     let batch = fresh(0, 1, |_| None, &["h"], at(0));
     let transaction = TransactionOptions::default();
-    let (begun, published) = tokio::join!(store.begin(&transaction), store.append_alone(&batch));
+    let (begun, published) = tokio::join!(
+        store.begin(&transaction),
+        store.parts().outbox.append_alone(&batch)
+    );
     for error in [begun.unwrap_err(), published.unwrap_err()] {
         let is_timeout: bool = error.to_string().contains("no pooled connection");
         assert!(is_timeout && error.is_retryable(), "{error}");
@@ -51,5 +54,5 @@ async fn calls_fail_with_the_stores_timeout_and_work_again_afterwards() {
 
     others.shutdown().await;
     drop(store.begin(&transaction).await.unwrap());
-    store.append_alone(&batch).await.unwrap();
+    store.parts().outbox.append_alone(&batch).await.unwrap();
 }

@@ -293,6 +293,8 @@ async fn a_dropped_future_leaves_no_read_only_connection_in_the_pool() {
     let proxy = Proxy::start(options(&schema)).await;
     let store = open(PostgresStore::with_options(proxy.options()), &schema).await;
     store
+        .parts()
+        .outbox
         .append_alone(&fresh(0, 200, |_| None, &["h"], at(0)))
         .await
         .unwrap();

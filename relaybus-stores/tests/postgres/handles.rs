@@ -81,6 +81,8 @@ async fn events_can_be_published_through_every_kind_of_sqlx_transaction() {
         "of the key only the head"
     );
     let listed = store
+        .parts()
+        .admin
         .list_deliveries(&relaybus::store::DeliveryQuery::all(), at(1))
         .await
         .unwrap()
@@ -91,7 +93,7 @@ async fn events_can_be_published_through_every_kind_of_sqlx_transaction() {
         .collect();
     names.sort_unstable();
     assert_eq!(names, ["connection", "kept", "pooled", "released"]);
-    store.close().await.unwrap();
+    store.parts().backend.close().await.unwrap();
 }
 
 /// Without a transaction, the event would be committed on its own. The store rejects it and leaves the connection
@@ -152,7 +154,7 @@ async fn a_connection_without_a_transaction_is_rejected() {
     sqlx::raw_sql("COMMIT").execute(&mut *pooled).await.unwrap();
     drop(pooled);
     assert_eq!(drained(&store).await, ["again"]);
-    store.close().await.unwrap();
+    store.parts().backend.close().await.unwrap();
 }
 
 /// An invalid event is rejected before the first statement, so the application's transaction can continue.
@@ -172,5 +174,5 @@ async fn a_rejected_event_leaves_the_transaction_usable() {
         .unwrap();
     tx.commit().await.unwrap();
     assert_eq!(drained(&store).await, ["good"]);
-    store.close().await.unwrap();
+    store.parts().backend.close().await.unwrap();
 }

@@ -55,7 +55,7 @@ mod fleet {
             let store = || PostgresStore::builder(server.address()).build().unwrap();
             let first: PostgresStore = store();
             first.setup().await.unwrap();
-            first.close().await.unwrap();
+            first.parts().backend.close().await.unwrap();
             let mut watch: PgConnection = PgConnection::connect(server.address()).await.unwrap();
             sqlx::raw_sql("CREATE EXTENSION pg_stat_statements")
                 .execute(&mut watch)

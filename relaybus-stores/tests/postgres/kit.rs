@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex};
 
 use relaybus::store::{
     AppendBatch, ClaimRequest, Claimed, Completed, HandlerSlots, NewEvent, Run, RunPart,
-    SessionRequest, Settled, Settlement, Turn, TurnRequest,
+    SessionRequest, Settled, Settlement, StoreSession, Turn, TurnRequest,
 };
 use relaybus::{
     Envelope, Result,
@@ -15,7 +15,7 @@ use relaybus::{
     store::EventStore,
 };
 use relaybus_stores::PostgresStore;
-use relaybus_stores::postgres::{PostgresSession, PostgresStoreBuilder};
+use relaybus_stores::postgres::PostgresStoreBuilder;
 use relaybus_testing::StoreFactory;
 use sqlx::postgres::{PgConnectOptions, PgConnection};
 use sqlx::{AssertSqlSafe, ConnectOptions};
@@ -206,7 +206,7 @@ pub fn named(ids: &[&str], key: Option<&str>, now: Timestamp) -> AppendBatch {
 /// plain dispatch cycle.
 pub struct Worker {
     pub store: PostgresStore,
-    pub session: PostgresSession,
+    pub session: Box<dyn StoreSession>,
     pub owner: String,
     pub slots: Vec<HandlerSlots>,
 }
@@ -221,6 +221,8 @@ impl Worker {
             COUNT.fetch_add(1, Ordering::Relaxed)
         );
         let session = store
+            .parts()
+            .outbox
             .open_session(&SessionRequest::new(owner.clone(), ids.clone(), LEASE, now))
             .await
             .unwrap();
@@ -248,7 +250,7 @@ impl Worker {
         if limit > 0 {
             request = request.claiming(ClaimRequest::new(&self.slots, limit, run_length));
         }
-        self.store.turn(&mut self.session, &request).await
+        self.session.turn(&request).await
     }
 
     /// Like [`Worker::turn`], but also renews the lease and sweeps.
@@ -262,7 +264,7 @@ impl Worker {
         request.claim = Some(ClaimRequest::new(&self.slots, limit, 1));
         request.renew = Some(now.after(LEASE));
         request.sweep = true;
-        self.store.turn(&mut self.session, &request).await
+        self.session.turn(&request).await
     }
 
     /// Runs six sweeps, and returns the deliveries that they claimed.
@@ -281,14 +283,11 @@ impl Worker {
     }
 
     pub async fn settle(&mut self, settlement: Settlement, now: Timestamp) -> Settled {
-        self.store
-            .settle(&mut self.session, &[settlement], now)
-            .await
-            .unwrap()[0]
+        self.session.settle(&[settlement], now).await.unwrap()[0]
     }
 
     pub async fn close(self, now: Timestamp) {
-        self.store.close_session(self.session, now).await.unwrap();
+        self.session.close(now).await.unwrap();
     }
 }
 

@@ -224,7 +224,7 @@ async fn the_stores_pool_overrides_only_the_documented_sqlx_options() {
         let store = PostgresStore::builder(&url).prepared_statements(prepared);
         let store: PostgresStore = store.build().unwrap();
         // The store adjusts the options when it first reaches the server.
-        store.server_time().await.unwrap();
+        store.parts().outbox.server_time().await.unwrap();
         let mut connect: PgConnectOptions = url.parse().unwrap();
         if !prepared {
             // Disabling prepared statements also disables sqlx's statement cache for the application's queries.
@@ -245,7 +245,7 @@ async fn the_stores_pool_overrides_only_the_documented_sqlx_options() {
             ),
             format!("{:?}", (connect, pool))
         );
-        store.close().await.unwrap();
+        store.parts().backend.close().await.unwrap();
     }
 }
 

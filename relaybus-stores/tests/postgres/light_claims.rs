@@ -78,7 +78,7 @@ async fn prepare(schema: &Schema) -> (PgConnection, String) {
         schema.name, texts["turn"]
     );
     run(&mut connection, setup).await;
-    store.close().await.unwrap();
+    store.parts().backend.close().await.unwrap();
     (connection, texts["turn_light_keyed"].clone())
 }
 

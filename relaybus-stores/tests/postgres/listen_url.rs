@@ -198,7 +198,16 @@ async fn each_outage_of_the_address_warns_once_and_cancels_no_handler() {
         let tries = direct.accepted();
         worker.handles_an_event_of(&web).await;
         until("several tries", async || direct.accepted() >= tries + 3).await;
-        assert!(worker.bus.is_ready() && !worker.bus.store().capabilities().reports_commits);
+        assert!(
+            worker.bus.is_ready()
+                && !worker
+                    .bus
+                    .store()
+                    .parts()
+                    .backend
+                    .capabilities()
+                    .reports_commits
+        );
         assert_eq!(
             (warnings.count(UNAVAILABLE), warnings.count("secret")),
             (outage, 0)
@@ -217,6 +226,8 @@ async fn each_outage_of_the_address_warns_once_and_cancels_no_handler() {
         let _guard = worker
             .bus
             .store()
+            .parts()
+            .outbox
             .watch(Arc::new(move || wake.send_replace(())))
             .await;
         direct.resume();

@@ -28,7 +28,9 @@ async fn two_workers(schema: &Schema, count: u64) -> (Worker, Worker, Vec<Claime
         schema.builder().build().unwrap(),
     );
     one.setup().await.unwrap();
-    one.append_alone(&fresh(1, count, |n| Some(format!("k{n}")), &["h"], at(0)))
+    one.parts()
+        .outbox
+        .append_alone(&fresh(1, count, |n| Some(format!("k{n}")), &["h"], at(0)))
         .await
         .unwrap();
     let mut first = Worker::new(&one, &["h"], at(0)).await;
@@ -124,7 +126,7 @@ async fn a_sweep_locks_the_handler_rows_of_dead_sessions_in_order() {
     dying.setup().await.unwrap();
     let handlers = format!("{}.relaybus_handlers", schema.name);
     let event = fresh(1, 1, |_| None, &["a", "b", "c"], at(0));
-    dying.append_alone(&event).await.unwrap();
+    dying.parts().outbox.append_alone(&event).await.unwrap();
     let mut peer = connect().await;
     let by_id = sqlx::AssertSqlSafe(format!("SELECT name FROM {handlers} ORDER BY id"));
     let names: Vec<String> = sqlx::query_scalar(by_id)

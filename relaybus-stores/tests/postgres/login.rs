@@ -45,6 +45,8 @@ async fn every_connection_uses_the_pools_current_credentials() {
     store.setup().await.unwrap();
     let mut worker = Worker::new(&store, &["h"], at(0)).await;
     store
+        .parts()
+        .outbox
         .append_alone(&named(&["a"], None, at(0)))
         .await
         .unwrap();
@@ -56,9 +58,9 @@ async fn every_connection_uses_the_pools_current_credentials() {
         format!("SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE usename = '{old}'");
     run(&mut admin, end).await;
     let (batch, purge) = (named(&["b"], None, at(0)), PurgeRequest::new(10));
-    soon(|| store.append_alone(&batch)).await;
-    soon(|| store.server_time()).await;
-    soon(|| store.purge(&purge)).await;
+    soon(|| store.parts().outbox.append_alone(&batch)).await;
+    soon(|| store.parts().outbox.server_time()).await;
+    soon(|| store.parts().retention.purge(&purge)).await;
     let mut claimed = Vec::new();
     for _ in 0..50 {
         if let Ok(turn) = worker.sweep(&[], 10, at(2)).await {
@@ -78,7 +80,7 @@ async fn every_connection_uses_the_pools_current_credentials() {
         .unwrap();
     assert_eq!(row.get::<i64, _>(0), 0);
     worker.close(at(3)).await;
-    store.close().await.unwrap();
+    store.parts().backend.close().await.unwrap();
     pool.close().await;
     for role in [old, new] {
         run(

@@ -72,8 +72,18 @@ async fn each_delivery_is_claimed_once_despite_a_lost_request_or_response() {
                     at(0),
                 )
             };
-            store.append_alone(&of(&keyed, Some("k"))).await.unwrap();
-            store.append_alone(&of(&unkeyed, None)).await.unwrap();
+            store
+                .parts()
+                .outbox
+                .append_alone(&of(&keyed, Some("k")))
+                .await
+                .unwrap();
+            store
+                .parts()
+                .outbox
+                .append_alone(&of(&unkeyed, None))
+                .await
+                .unwrap();
             if lost_answer {
                 proxy.lose_answer(step);
             } else {
@@ -90,13 +100,15 @@ async fn each_delivery_is_claimed_once_despite_a_lost_request_or_response() {
     }
     assert!(
         store
+            .parts()
+            .admin
             .list_deliveries(&DeliveryQuery::all(), at(1))
             .await
             .unwrap()
             .deliveries
             .is_empty()
     );
-    store.close().await.unwrap();
+    store.parts().backend.close().await.unwrap();
 }
 
 /// Also checks that the session's row lists only what the session really holds.
@@ -122,6 +134,8 @@ async fn a_worker_gets_all_its_lanes_despite_lost_responses() {
         neighbour.close(at(0)).await;
         let names: Vec<String> = (0..40).map(|n| format!("s{step}-{n}")).collect();
         store
+            .parts()
+            .outbox
             .append_alone(&named(
                 &names.iter().map(String::as_str).collect::<Vec<_>>(),
                 None,
@@ -133,10 +147,10 @@ async fn a_worker_gets_all_its_lanes_despite_lost_responses() {
         work(&mut worker, &mut seen).await;
         assert_eq!(seen.get("").map_or(0, Vec::len), 40, "step {step}");
         worker.close(at(1)).await;
-        other.close().await.unwrap();
+        other.parts().backend.close().await.unwrap();
     }
     assert!(lost >= 8, "only {lost} answers were lost");
-    store.close().await.unwrap();
+    store.parts().backend.close().await.unwrap();
 }
 
 /// The test freezes the worker at each statement of the takeover in turn.
@@ -148,6 +162,8 @@ async fn a_takeover_that_stops_midway_blocks_no_other_worker() {
         let (store, proxy) = proxied(&schema).await;
         let direct = schema.builder().build().unwrap();
         direct
+            .parts()
+            .outbox
             .append_alone(&named(&["e"], None, at(0)))
             .await
             .unwrap();
@@ -197,6 +213,8 @@ async fn a_lost_response_while_recording_a_failure_counts_one_attempt() {
     let schema = Schema::new();
     let (store, proxy) = proxied(&schema).await;
     store
+        .parts()
+        .outbox
         .append_alone(&named(&["e1", "e2"], Some("k"), at(0)))
         .await
         .unwrap();
@@ -211,12 +229,9 @@ async fn a_lost_response_while_recording_a_failure_counts_one_attempt() {
     );
     proxy.lose_answer(1);
     assert!(
-        store
-            .settle(
-                &mut worker.session,
-                std::slice::from_ref(&settlement),
-                at(1)
-            )
+        worker
+            .session
+            .settle(std::slice::from_ref(&settlement), at(1))
             .await
             .is_err()
     );
@@ -228,7 +243,7 @@ async fn a_lost_response_while_recording_a_failure_counts_one_attempt() {
     let mut heir = Worker::new(&store, &["h"], after_the_lease()).await;
     let left = heir.claim(10, after_the_lease()).await;
     assert_eq!((ids(&left), left[0].attempts), (vec!["e1"], 2));
-    store.close().await.unwrap();
+    store.parts().backend.close().await.unwrap();
 }
 
 /// At each statement of a takeover, the old session runs one more dispatch cycle. Its claim either returns nothing, or
@@ -241,11 +256,11 @@ async fn a_claim_during_a_takeover_is_fenced_and_counts_as_an_attempt() {
         let (store, proxy) = proxied(&schema).await;
         let direct = schema.builder().build().unwrap();
         let first = named(&["e1"], None, at(0));
-        direct.append_alone(&first).await.unwrap();
+        direct.parts().outbox.append_alone(&first).await.unwrap();
         let mut stalled = Worker::new(&direct, &["h"], at(0)).await;
         assert_eq!(stalled.claim(1, at(0)).await.len(), 1);
         let second = named(&["e2"], None, at(0));
-        direct.append_alone(&second).await.unwrap();
+        direct.parts().outbox.append_alone(&second).await.unwrap();
         let heir = Worker::new(&store, &["h"], after_the_lease()).await;
         let (was_held, mut heir, mut stalled, got) =
             turn_during_a_takeover(&proxy, step, heir, stalled).await;
@@ -275,8 +290,8 @@ async fn a_claim_during_a_takeover_is_fenced_and_counts_as_an_attempt() {
             let completed = heir.complete(claimed, after_the_lease()).await;
             assert_eq!(completed, Settled::Applied);
         }
-        direct.close().await.unwrap();
-        store.close().await.unwrap();
+        direct.parts().backend.close().await.unwrap();
+        store.parts().backend.close().await.unwrap();
     }
     assert!(
         held >= 7 && refused >= 3 && fenced >= 1,
@@ -333,27 +348,19 @@ async fn answer_to(
             charge: true,
         };
         worker
-            .store
-            .settle(
-                &mut worker.session,
-                &[Settlement::new(head.lease, verdict)],
-                at(2),
-            )
+            .session
+            .settle(&[Settlement::new(head.lease, verdict)], at(2))
             .await
     } else {
-        worker
-            .store
-            .turn(&mut worker.session, &request)
-            .await
-            .map(|turn| {
-                let claimed: usize = turn.runs.iter().map(|run| run.deliveries.len()).sum();
-                assert_eq!(
-                    claimed,
-                    usize::from(kind != "completes"),
-                    "{kind}: the next of the key"
-                );
-                turn.completed
-            })
+        worker.session.turn(&request).await.map(|turn| {
+            let claimed: usize = turn.runs.iter().map(|run| run.deliveries.len()).sum();
+            assert_eq!(
+                claimed,
+                usize::from(kind != "completes"),
+                "{kind}: the next of the key"
+            );
+            turn.completed
+        })
     }
 }
 
@@ -365,6 +372,8 @@ async fn a_session_survives_the_late_commit_of_an_abandoned_statement() {
         let store = schema.builder().build().unwrap();
         store.setup().await.unwrap();
         store
+            .parts()
+            .outbox
             .append_alone(&named(&["e1", "e2"], Some("k"), at(0)))
             .await
             .unwrap();
@@ -403,6 +412,6 @@ async fn a_session_survives_the_late_commit_of_an_abandoned_statement() {
             .unwrap();
         assert_eq!(renewed, kind != "settles", "{kind}");
         worker.close(at(3)).await;
-        store.close().await.unwrap();
+        store.parts().backend.close().await.unwrap();
     }
 }

@@ -98,14 +98,19 @@ async fn a_transaction_of_many_keys_takes_few_locks() {
         200 * (2 + 1) + 200 * (2 * 50 + 1),
         "each is stored once, with its place"
     );
-    store.purge(&PurgeRequest::new(1_000)).await.unwrap();
+    store
+        .parts()
+        .retention
+        .purge(&PurgeRequest::new(1_000))
+        .await
+        .unwrap();
     let left = format!("SELECT count(*) FROM {}.relaybus_busy_keys", store.schema());
     let left: i64 = sqlx::query_scalar(sqlx::AssertSqlSafe(left))
         .fetch_one(store.pool())
         .await
         .unwrap();
     assert_eq!(left, 0, "rows of keys that nobody has are purged");
-    store.close().await.unwrap();
+    store.parts().backend.close().await.unwrap();
 }
 
 #[tokio::test]
@@ -150,7 +155,7 @@ async fn a_transaction_of_many_keys_blocks_only_its_own_keys() {
     for one in waiting {
         one.await.unwrap().unwrap();
     }
-    store.close().await.unwrap();
+    store.parts().backend.close().await.unwrap();
 }
 
 /// Transactions of many keys race with single publishes of those keys. No snapshot may show an event without the
@@ -214,7 +219,7 @@ async fn keys_keep_commit_order_alongside_transactions_of_many_keys() {
         0,
         "locks outlive their transactions"
     );
-    store.close().await.unwrap();
+    store.parts().backend.close().await.unwrap();
 }
 
 /// While a transaction waits for one of its keys, it must not hold the others, because the holder of that key may need
@@ -264,5 +269,5 @@ async fn a_bulk_publish_does_not_lock_its_other_keys_while_waiting_for_one_key()
     assert!(!importing.is_finished());
     first.commit().await.unwrap();
     importing.await.unwrap();
-    store.close().await.unwrap();
+    store.parts().backend.close().await.unwrap();
 }

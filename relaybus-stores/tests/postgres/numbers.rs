@@ -47,6 +47,8 @@ async fn restore(schema: &Schema, rewrite: &str, name: &str) {
 async fn who_gets_what(schema: &Schema) -> Vec<String> {
     let store = schema.builder().build().unwrap();
     let listed = store
+        .parts()
+        .admin
         .list_deliveries(&DeliveryQuery::all(), at(1))
         .await
         .unwrap()
@@ -56,7 +58,7 @@ async fn who_gets_what(schema: &Schema) -> Vec<String> {
         .map(|record| format!("{} to {}", record.id.event_id(), record.id.handler()))
         .collect();
     all.sort();
-    store.close().await.unwrap();
+    store.parts().backend.close().await.unwrap();
     all
 }
 
@@ -77,6 +79,8 @@ async fn handler_numbers_are_read_again_after_they_were_swapped() {
             store.append(tx.handle(), &one(&id, to)).await.unwrap();
             tx.commit().await.unwrap();
             store
+                .parts()
+                .outbox
                 .append_alone(&one(&format!("{id}-alone"), to))
                 .await
                 .unwrap();
@@ -84,7 +88,12 @@ async fn handler_numbers_are_read_again_after_they_were_swapped() {
     }
 
     restore(&schema, SWAP, &name).await;
-    store.append_alone(&one("1-alone", "a")).await.unwrap();
+    store
+        .parts()
+        .outbox
+        .append_alone(&one("1-alone", "a"))
+        .await
+        .unwrap();
 
     restore(&schema, SWAP, &name).await;
     // The first `begin` may fail on the terminated connection, so retry it once.
@@ -116,7 +125,7 @@ async fn handler_numbers_are_read_again_after_they_were_swapped() {
         .filter(|line| !line.contains("before"))
         .collect();
     assert_eq!(after, ["1-alone to a", "2-transaction to b", "3-pool to b"]);
-    store.close().await.unwrap();
+    store.parts().backend.close().await.unwrap();
 }
 
 async fn numbers(schema: &Schema) -> Vec<(i16, String)> {
@@ -144,6 +153,8 @@ async fn handlers_that_are_registered_again_get_their_old_numbers() {
     store.setup().await.unwrap();
     for name in ["a", "b", "c"] {
         store
+            .parts()
+            .outbox
             .append_alone(&one(&format!("0-{name}"), name))
             .await
             .unwrap();
@@ -161,6 +172,8 @@ async fn handlers_that_are_registered_again_get_their_old_numbers() {
     let other = schema.builder().build().unwrap();
     for name in ["d", "c"] {
         other
+            .parts()
+            .outbox
             .append_alone(&one(&format!("1-{name}"), name))
             .await
             .unwrap();
@@ -191,8 +204,8 @@ async fn handlers_that_are_registered_again_get_their_old_numbers() {
         before
     );
     assert_eq!(after.len(), 4);
-    other.close().await.unwrap();
-    store.close().await.unwrap();
+    other.parts().backend.close().await.unwrap();
+    store.parts().backend.close().await.unwrap();
 }
 
 /// In recreated tables, each handler gets the number that is derived from its name.
@@ -201,7 +214,12 @@ async fn recreated_tables_assign_the_same_handler_numbers() {
     let schema = Schema::new();
     let store = schema.builder().build().unwrap();
     store.setup().await.unwrap();
-    store.append_alone(&one("lost", "a")).await.unwrap();
+    store
+        .parts()
+        .outbox
+        .append_alone(&one("lost", "a"))
+        .await
+        .unwrap();
     let drop = format!("DROP SCHEMA \"{}\" CASCADE", schema.name);
     sqlx::raw_sql(AssertSqlSafe(drop))
         .execute(&mut connect().await)
@@ -209,10 +227,21 @@ async fn recreated_tables_assign_the_same_handler_numbers() {
         .unwrap();
     let other = schema.builder().build().unwrap();
     other.setup().await.unwrap();
-    other.append_alone(&one("first", "b")).await.unwrap();
+    other
+        .parts()
+        .outbox
+        .append_alone(&one("first", "b"))
+        .await
+        .unwrap();
     let mut tries = 0;
     // A connection may fail once if it prepared its statements for the dropped tables.
-    while store.append_alone(&one("second", "a")).await.is_err() {
+    while store
+        .parts()
+        .outbox
+        .append_alone(&one("second", "a"))
+        .await
+        .is_err()
+    {
         tries += 1;
         assert!(tries < 5, "it does not find the new tables");
     }
@@ -223,7 +252,7 @@ async fn recreated_tables_assign_the_same_handler_numbers() {
     assert_eq!(ids(&worker.claim(10, at(1)).await), ["first"]);
     worker.close(at(1)).await;
     for closing in [store, other] {
-        closing.close().await.unwrap();
+        closing.parts().backend.close().await.unwrap();
     }
 }
 
@@ -239,11 +268,13 @@ async fn concurrently_registered_handlers_get_one_unique_number_each() {
             for number in 0..names.len() {
                 let name = &names[(number * (process + 1) + process) % names.len()];
                 store
+                    .parts()
+                    .outbox
                     .append_alone(&one(&format!("{process}-{number}"), name))
                     .await
                     .unwrap();
             }
-            store.close().await.unwrap();
+            store.parts().backend.close().await.unwrap();
         }));
     }
     for process in registering {

@@ -189,7 +189,7 @@ async fn a_duplicate_publish_racing_with_admin_actions_creates_one_delivery() {
         .await
         .unwrap();
     let handed = desk.start(step(hand_over("old", "h", 10)));
-    let delivered = desk.start(step(Change::Deliver("h#e".parse().unwrap())));
+    let delivered = desk.start(step(Change::deliver("h#e".parse().unwrap())));
     desk.blocked(2).await;
     tx.commit().await.unwrap();
     assert_eq!(
@@ -245,7 +245,7 @@ async fn a_purge_skips_a_dead_letter_that_is_being_requeued() {
     desk.blocked(1).await;
     let mut purge = PurgeRequest::new(10);
     (purge.dead_before, purge.completed_before) = (Some(at(9_000)), Some(at(9_000)));
-    let purged = desk.store.purge(&purge).await.unwrap();
+    let purged = desk.store.parts().retention.purge(&purge).await.unwrap();
     assert_eq!((purged.dead, purged.events), (0, 0));
     dropped.abort();
     dropped.await.unwrap_err();
@@ -280,7 +280,12 @@ async fn blocked_admin_queries_leave_connections_for_workers() {
 async fn paused_keys_with_large_backlogs_do_not_starve_other_keys() {
     let desk = Desk::new().await;
     let batch = fresh(0, 5_000, |n| Some(format!("k{}", n % 4)), &["h"], at(0));
-    desk.store.append_alone(&batch).await.unwrap();
+    desk.store
+        .parts()
+        .outbox
+        .append_alone(&batch)
+        .await
+        .unwrap();
     desk.publish("free", Some("other"), "h").await;
     for n in 0..4 {
         let key = Some(OrderingKey::new(format!("k{n}")).unwrap());
@@ -325,7 +330,12 @@ async fn a_lookup_by_event_id_finds_deliveries_scheduled_by_the_servers_clock() 
         for (event, delay) in batch.events.iter_mut().zip(delays) {
             event.due_at = at(*delay);
         }
-        desk.store.append_alone(&batch).await.unwrap();
+        desk.store
+            .parts()
+            .outbox
+            .append_alone(&batch)
+            .await
+            .unwrap();
         for (event, delay) in batch.events.iter().zip(delays) {
             let found = desk.only(event.envelope.id.as_str()).await;
             assert_eq!(found.due_at.since(found.stored_at), at(*delay).since(at(0)));
@@ -338,6 +348,8 @@ async fn a_lookup_by_event_id_finds_deliveries_rescheduled_after_the_clock_jumpe
     let desk = Desk::new().await;
     let all = ["released", "closed", "waits"];
     desk.store
+        .parts()
+        .outbox
         .append_alone(&named(&all, None, at(9)))
         .await
         .unwrap();
@@ -364,7 +376,13 @@ async fn a_lookup_by_event_id_finds_a_delivery_postponed_by_a_takeover() {
     }
     let mut request = SessionRequest::new("heir".to_owned(), vec![handler("h")], LEASE, at(2_000));
     request.after_crash = AfterCrash::new(|_, _| Duration::from_secs(7));
-    let session = desk.store.open_session(&request).await.unwrap();
+    let session = desk
+        .store
+        .parts()
+        .outbox
+        .open_session(&request)
+        .await
+        .unwrap();
     let mut heir = Worker {
         store: desk.store.clone(),
         session,
@@ -405,7 +423,7 @@ async fn deliveries_of_the_previous_schema_version_are_found_after_the_upgrade()
              DROP INDEX @deliveries_moved, @deliveries_failing, @deliveries_dead_order;
              UPDATE @meta SET value = 2 WHERE name = 'version'",
         ).await;
-        desk.store.verify().await.unwrap_err();
+        desk.store.parts().backend.verify().await.unwrap_err();
         if is_by_setup {
             desk.store.complete_setup().await.unwrap();
         } else {
@@ -415,9 +433,14 @@ async fn deliveries_of_the_previous_schema_version_are_found_after_the_upgrade()
                 .count_dead(&all_dead(), Counting::Bounded)
                 .await;
             assert_eq!(count.unwrap(), Count::Exact(1));
-            desk.store.purge(&PurgeRequest::new(1)).await.unwrap();
+            desk.store
+                .parts()
+                .retention
+                .purge(&PurgeRequest::new(1))
+                .await
+                .unwrap();
         }
-        desk.store.verify().await.unwrap();
+        desk.store.parts().backend.verify().await.unwrap();
         assert_eq!(desk.only("dead").await.error_id, letter.error_id);
         assert_eq!(desk.only("delayed").await.due_at, at(60));
     }

@@ -83,7 +83,7 @@ fn counting_bus(desk: &Desk, counts: &Counts) -> RelayBus<PostgresStore> {
 
 async fn publish(desk: &Desk, [plain, keyed, mails]: [usize; 3]) {
     let bus = counting_bus(desk, &Counts::default());
-    bus.store().verify().await.unwrap();
+    bus.store().parts().backend.verify().await.unwrap();
     let key = |_| Keyed {
         key: fastrand::u64(..).to_string(),
     };
@@ -95,7 +95,7 @@ async fn publish(desk: &Desk, [plain, keyed, mails]: [usize; 3]) {
     for batch in batches {
         bus.publish_all_detached(batch).await.unwrap();
     }
-    bus.store().close().await.unwrap();
+    bus.store().parts().backend.close().await.unwrap();
 }
 
 /// The live rows that have been read from all tables of the store.
@@ -183,7 +183,7 @@ async fn rate_limits_still_apply_while_the_scheduling_index_is_invalid() {
         .handler(send)
         .build()
         .unwrap();
-    bus.store().verify().await.unwrap();
+    bus.store().parts().backend.verify().await.unwrap();
     let publish = async |tenants: &[&str]| {
         let batch: EventBatch = tenants.iter().map(mail).collect();
         bus.publish_all_detached(batch).await.unwrap();
@@ -224,7 +224,7 @@ async fn the_first_warning_about_missing_indexes_names_the_scheduling_index() {
     store.setup().await.unwrap();
     assert!(warnings.count("missing_indexes=\"relaybus_deliveries_queued\"") > 0);
     assert_eq!(warnings.count("missing_indexes=\"\""), 0);
-    store.close().await.unwrap();
+    store.parts().backend.close().await.unwrap();
     // Terminate the index build, which would block dropping the schema.
     desk.run(&format!(
         "SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE application_name = '{}'",

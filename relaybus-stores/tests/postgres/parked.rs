@@ -19,7 +19,7 @@ pub async fn rows_read(desk: &mut Desk) -> i64 {
         WHERE relnamespace = $1::regnamespace AND relname ~ 'deliveries'";
     desk.close_and_await_statistics().await;
     desk.store = open(&desk.schema);
-    desk.store.verify().await.unwrap();
+    desk.store.parts().backend.verify().await.unwrap();
     let read = sqlx::query_scalar(READ).bind(&desk.schema.name);
     read.fetch_one(&mut connect().await).await.unwrap()
 }

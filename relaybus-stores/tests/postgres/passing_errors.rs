@@ -34,10 +34,10 @@ async fn assert_uses_its_functions(store: &PostgresStore) {
     let warnings = Warnings::collect();
     let mut request = SessionRequest::new("worker", vec![handler("h")], LEASE, at(0));
     request.transactional = vec![handler("h")];
-    let session = store.open_session(&request).await.unwrap();
+    let session = store.parts().outbox.open_session(&request).await.unwrap();
     assert_eq!(warnings.count("slower completion"), 0);
-    store.close_session(session, at(0)).await.unwrap();
-    store.close().await.unwrap();
+    session.close(at(0)).await.unwrap();
+    store.parts().backend.close().await.unwrap();
 }
 
 #[tokio::test]
@@ -75,10 +75,10 @@ async fn a_connection_that_is_lost_during_the_probe_fails_only_that_call() {
         );
         let store = store_at(proxy.port(), &schema);
         proxy.refuse_marked();
-        store.server_time().await.expect_err(marker);
+        store.parts().outbox.server_time().await.expect_err(marker);
         proxy.resume();
-        store.server_time().await.unwrap();
-        store.close().await.unwrap();
+        store.parts().outbox.server_time().await.unwrap();
+        store.parts().backend.close().await.unwrap();
     }
 }
 

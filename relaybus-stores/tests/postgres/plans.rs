@@ -156,7 +156,7 @@ async fn no_hot_path_statement_scans_a_whole_table() {
     for name in OF_A_TRANSACTION {
         check(name, &plan(&mut transaction, name, &text(name)).await);
     }
-    store.close().await.unwrap();
+    store.parts().backend.close().await.unwrap();
 }
 
 fn indent(step: &str) -> usize {
@@ -216,5 +216,5 @@ async fn a_claim_reads_due_rows_in_the_order_of_their_index() {
         "{}",
         steps.join("\n")
     );
-    store.close().await.unwrap();
+    store.parts().backend.close().await.unwrap();
 }

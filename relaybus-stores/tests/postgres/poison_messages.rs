@@ -43,7 +43,7 @@ async fn an_unreadable_event_blocks_no_other_delivery() {
     let (schema, _, store) = opened().await;
     store.setup().await.unwrap();
     let events = named(&["foreign", "next"], Some("k"), at(0));
-    store.append_alone(&events).await.unwrap();
+    store.parts().outbox.append_alone(&events).await.unwrap();
     let text = "UPDATE {}.relaybus_deliveries SET event_id = '\\x0102' WHERE event_id = '\\x00666f726569676e';
         UPDATE {}.relaybus_events SET id = '\\x0102' WHERE id = '\\x00666f726569676e'";
     let text = AssertSqlSafe(text.replace("{}", &schema.name));
@@ -52,7 +52,11 @@ async fn an_unreadable_event_blocks_no_other_delivery() {
     let mut claimed = worker.claim(5, at(1)).await;
     claimed.extend(worker.claim(5, at(2)).await);
     assert_eq!(ids(&claimed), ["next"]);
-    let listed = store.list_deliveries(&DeliveryQuery::all(), at(2)).await;
+    let listed = store
+        .parts()
+        .admin
+        .list_deliveries(&DeliveryQuery::all(), at(2))
+        .await;
     let mut dead = listed.unwrap().deliveries;
     dead.retain(|one| one.status == DeliveryStatus::Dead);
     assert_eq!(dead.len(), 1);
@@ -63,5 +67,5 @@ async fn an_unreadable_event_blocks_no_other_delivery() {
             .unwrap()
             .contains("cannot be read")
     );
-    store.close().await.unwrap();
+    store.parts().backend.close().await.unwrap();
 }

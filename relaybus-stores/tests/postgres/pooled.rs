@@ -84,7 +84,7 @@ async fn new_process(schema: &Schema, pooler: &Pooler) -> PostgresStore {
         .schema(&schema.name)
         .build()
         .unwrap();
-    store.verify().await.unwrap();
+    store.parts().backend.verify().await.unwrap();
     store
 }
 
@@ -198,6 +198,8 @@ async fn twenty_publishers_succeed_through_a_pooler_with_two_server_connections(
 
 async fn works(store: &PostgresStore, id: &str) {
     store
+        .parts()
+        .outbox
         .append_alone(&named(&[id], Some("k"), at(0)))
         .await
         .unwrap();
@@ -221,14 +223,14 @@ async fn a_pooler_is_detected_before_the_first_statement() {
         store.setup().await.unwrap();
         assert!(!store.prepares_statements());
         assert!(
-            !store.capabilities().reports_commits,
+            !store.parts().backend.capabilities().reports_commits,
             "nothing is heard through it"
         );
         for n in 0..30 {
             works(&store, &format!("e{n}")).await;
         }
         assert_eq!(warnings.count(NOT_KEPT), 1);
-        store.close().await.unwrap();
+        store.parts().backend.close().await.unwrap();
     }
 }
 
@@ -244,16 +246,16 @@ async fn a_store_that_is_configured_for_the_pooler_or_connects_directly_logs_no_
     told.setup().await.unwrap();
     works(&told, "a").await;
     let direct = schema.builder().build().unwrap();
-    direct.verify().await.unwrap();
+    direct.parts().backend.verify().await.unwrap();
     works(&direct, "b").await;
     assert!(
         !told.prepares_statements()
             && direct.prepares_statements()
-            && direct.capabilities().reports_commits
+            && direct.parts().backend.capabilities().reports_commits
     );
     assert_eq!(warnings.count(""), 0);
-    told.close().await.unwrap();
-    direct.close().await.unwrap();
+    told.parts().backend.close().await.unwrap();
+    direct.parts().backend.close().await.unwrap();
 }
 
 /// In session mode, PgBouncer gives each connection its own server session, so everything works except startup
@@ -270,10 +272,10 @@ async fn a_pooler_in_session_mode_keeps_prepared_statements_and_wake_ups() {
         .build()
         .unwrap();
     store.setup().await.unwrap();
-    assert!(store.prepares_statements() && store.capabilities().reports_commits);
+    assert!(store.prepares_statements() && store.parts().backend.capabilities().reports_commits);
     works(&store, "e").await;
     assert_eq!(warnings.count(""), 0);
-    store.close().await.unwrap();
+    store.parts().backend.close().await.unwrap();
 }
 
 /// A pooler can appear later, for example after an address change. The store retries the failed statement and stops
@@ -294,7 +296,7 @@ async fn losing_prepared_statements_fails_no_publish() {
     store.setup().await.unwrap();
     // A large batch is published through the connection pool.
     let large = |from: u64| fresh(from, 101, |_| None, &["other"], at(0));
-    store.append_alone(&large(0)).await.unwrap();
+    store.parts().outbox.append_alone(&large(0)).await.unwrap();
     works(&store, "a").await;
     // Replace the prepared statements with different SQL. Dropping them would cause no error, because sqlx prepares
     // them again.
@@ -304,6 +306,8 @@ async fn losing_prepared_statements_fails_no_publish() {
     sqlx::raw_sql(replace).execute(&pool).await.unwrap();
     assert_eq!(
         store
+            .parts()
+            .outbox
             .append_alone(&large(1_000))
             .await
             .unwrap()
@@ -314,7 +318,7 @@ async fn losing_prepared_statements_fails_no_publish() {
     assert!(!store.prepares_statements());
     works(&store, "b").await;
     assert_eq!(warnings.count(NOT_KEPT), 1);
-    store.close().await.unwrap();
+    store.parts().backend.close().await.unwrap();
 }
 
 /// `LISTEN` does not work through the pooler, but `NOTIFY` does.
@@ -326,14 +330,16 @@ async fn a_publisher_behind_a_pooler_wakes_a_directly_connected_worker() {
         schema.builder().build().unwrap(),
     );
     publisher.setup().await.unwrap();
-    worker.verify().await.unwrap();
+    worker.parts().backend.verify().await.unwrap();
     let signal = Arc::new(Notify::new());
     let wake: WakeUp = Arc::new({
         let signal = Arc::clone(&signal);
         move || signal.notify_one()
     });
-    let guard = worker.watch(wake).await.unwrap();
+    let guard = worker.parts().outbox.watch(wake).await.unwrap();
     publisher
+        .parts()
+        .outbox
         .append_alone(&named(&["alone"], None, at(0)))
         .await
         .unwrap();
@@ -362,8 +368,8 @@ async fn a_publisher_behind_a_pooler_wakes_a_directly_connected_worker() {
         .await
         .expect("a wake-up at the commit");
     drop(guard);
-    publisher.close().await.unwrap();
-    worker.close().await.unwrap();
+    publisher.parts().backend.close().await.unwrap();
+    worker.parts().backend.close().await.unwrap();
 }
 
 /// Runs a worker until it stays idle. Returns the event ids in the order of their claims.
@@ -379,7 +385,7 @@ async fn handled_by_one(store: PostgresStore) -> Vec<String> {
         tokio::time::sleep(Duration::from_millis(5)).await; // sleep: others publish meanwhile
     }
     worker.close(at(1)).await;
-    store.close().await.unwrap();
+    store.parts().backend.close().await.unwrap();
     seen
 }
 
@@ -405,6 +411,8 @@ async fn many_clients_on_few_server_connections_deliver_every_event_in_key_order
         tasks.push(tokio::spawn(async move {
             for n in 0..EVENTS {
                 store
+                    .parts()
+                    .outbox
                     .append_alone(&named(
                         &[&format!("{key}-{n:03}")],
                         Some(&format!("k{key}")),
@@ -413,7 +421,7 @@ async fn many_clients_on_few_server_connections_deliver_every_event_in_key_order
                     .await
                     .unwrap();
             }
-            store.close().await.unwrap();
+            store.parts().backend.close().await.unwrap();
         }));
     }
     let mut workers = Vec::new();
@@ -439,7 +447,7 @@ async fn many_clients_on_few_server_connections_deliver_every_event_in_key_order
     all.sort_unstable();
     all.dedup();
     assert_eq!(all.len() as u64, KEYS * EVENTS);
-    first.close().await.unwrap();
+    first.parts().backend.close().await.unwrap();
     let _ = LEASE;
 }
 
@@ -462,5 +470,5 @@ async fn indexes_are_built_concurrently_through_the_pooler() {
     let valid = sqlx::query_scalar::<_, bool>(sqlx::AssertSqlSafe(valid));
     assert!(valid.fetch_one(&mut direct).await.unwrap());
     works(&store, "a").await;
-    store.close().await.unwrap();
+    store.parts().backend.close().await.unwrap();
 }

@@ -169,7 +169,10 @@ async fn a_store_moves_to_another_server_by_logical_replication() {
         new.store("app").setup().await,
         "SELECT setval('shop.relaybus_numbers'",
     );
-    assert_says(new.store("app").verify().await, "SELECT setval(");
+    assert_says(
+        new.store("app").parts().backend.verify().await,
+        "SELECT setval(",
+    );
     let (publisher, _) = started(
         new.store("postgres"),
         DispatcherOptions::default().enabled(false),
@@ -267,7 +270,12 @@ async fn errors_name_the_access_that_a_database_role_lacks() {
     })
     .await;
     assert_says(
-        worker.store().purge(&PurgeRequest::new(1)).await,
+        worker
+            .store()
+            .parts()
+            .retention
+            .purge(&PurgeRequest::new(1))
+            .await,
         "row-level security",
     );
     assert_says(
@@ -278,11 +286,14 @@ async fn errors_name_the_access_that_a_database_role_lacks() {
 
     server.run("CREATE POLICY all_rows ON shop.relaybus_deliveries TO other USING (true); CREATE POLICY none ON shop.relaybus_deliveries AS RESTRICTIVE FOR SELECT USING (false)").await;
     assert_says(
-        server.store("other").verify().await,
+        server.store("other").parts().backend.verify().await,
         "`shop.relaybus_deliveries`",
     );
     server.run("DROP POLICY none ON shop.relaybus_deliveries; ALTER TABLE shop.relaybus_meta ENABLE ROW LEVEL SECURITY; CREATE POLICY no_rows ON shop.relaybus_meta USING (false)").await;
-    assert_says(server.store("other").verify().await, "row-level security");
+    assert_says(
+        server.store("other").parts().backend.verify().await,
+        "row-level security",
+    );
     server.run("ALTER POLICY no_rows ON shop.relaybus_meta TO other USING (true); ALTER POLICY all_rows ON shop.relaybus_deliveries USING (attempts > 0)").await;
     assert_says(server.store("other").setup().await, "`USING (true)`");
     // A condition does no harm beside a policy that shows every row.
@@ -321,17 +332,17 @@ async fn deployments_that_differ_in_their_search_path_do_not_share_tables_by_acc
     server
         .run("CREATE ROLE reader LOGIN; GRANT SELECT ON ALL TABLES IN SCHEMA public TO reader")
         .await;
-    implied("reader").verify().await.unwrap();
+    implied("reader").parts().backend.verify().await.unwrap();
     server
         .run("ALTER ROLE green SET default_transaction_read_only = on")
         .await;
-    implied("green").verify().await.unwrap();
+    implied("green").parts().backend.verify().await.unwrap();
     server
         .run("ALTER ROLE green RESET default_transaction_read_only")
         .await;
 
     let (blue, green) = (implied("blue"), implied("green"));
-    let (first, other) = match tokio::join!(blue.setup(), green.verify()) {
+    let (first, other) = match tokio::join!(blue.setup(), green.parts().backend.verify()) {
         (Ok(()), Err(_)) => ("blue", "green"),
         (Err(_), Ok(())) => ("green", "blue"),
         both => panic!("exactly one must start: {both:?}"),
@@ -391,7 +402,7 @@ async fn new_tables_grant_nothing_to_the_roles_of_a_data_api() {
 async fn tables_that_anyone_can_really_access_are_rejected() {
     let server = Server::start();
     server.store("postgres").setup().await.unwrap();
-    let verify = async || server.store("postgres").verify().await;
+    let verify = async || server.store("postgres").parts().backend.verify().await;
     server.run("CREATE ROLE anon; CREATE ROLE authenticated; GRANT ALL ON shop.relaybus_events TO anon, authenticated").await;
     verify().await.expect("the schema is closed");
     server.run("GRANT USAGE ON SCHEMA shop TO PUBLIC").await;

@@ -63,11 +63,13 @@ async fn a_worker_that_resumes_after_its_takeover_leaves_no_lane_without_an_owne
         assert_eq!(orphaned_lanes(&schema).await, 0);
     }
     store
+        .parts()
+        .outbox
         .append_alone(&named(&["e"], None, at(0)))
         .await
         .unwrap();
     assert_eq!(ids(&heir.claim(1, after_the_lease()).await), ["e"]);
-    store.close().await.unwrap();
+    store.parts().backend.close().await.unwrap();
 }
 
 /// A statement that runs after a newer statement of its session changes nothing and claims nothing.
@@ -76,6 +78,8 @@ async fn a_statement_that_arrives_out_of_order_changes_nothing() {
     let schema = Schema::new();
     let store = store(&schema).await;
     store
+        .parts()
+        .outbox
         .append_alone(&named(&["e1", "e2"], None, at(0)))
         .await
         .unwrap();
@@ -131,7 +135,7 @@ async fn a_statement_that_arrives_out_of_order_changes_nothing() {
             );
         }
     }
-    store.close().await.unwrap();
+    store.parts().backend.close().await.unwrap();
 }
 
 /// A session that outlived its lease can still renew it, unless another worker has taken the session over.
@@ -142,7 +146,7 @@ async fn an_expired_session_can_renew_its_lease_until_it_is_taken_over() {
     let mut worker = Worker::new(&store, &["h"], at(0)).await;
     let mut renewal = TurnRequest::new(after_the_lease());
     renewal.renew = Some(after_the_lease().after(LEASE));
-    store.turn(&mut worker.session, &renewal).await.unwrap();
+    worker.session.turn(&renewal).await.unwrap();
     let mut other = Worker::new(&store, &["h"], after_the_lease()).await;
     assert_eq!(
         other
@@ -152,7 +156,7 @@ async fn an_expired_session_can_renew_its_lease_until_it_is_taken_over() {
             .taken_over,
         0
     );
-    store.close().await.unwrap();
+    store.parts().backend.close().await.unwrap();
 }
 
 /// A crash right after a recorded failure counts no further attempt, for either the failed delivery or the next one of
@@ -162,6 +166,8 @@ async fn a_crash_after_a_failure_counts_no_further_attempt() {
     let schema = Schema::new();
     let store = store(&schema).await;
     store
+        .parts()
+        .outbox
         .append_alone(&named(&["e1", "e2", "e3"], Some("k"), at(0)))
         .await
         .unwrap();
@@ -182,7 +188,7 @@ async fn a_crash_after_a_failure_counts_no_further_attempt() {
             Settled::Applied
         );
     }
-    store.close().await.unwrap();
+    store.parts().backend.close().await.unwrap();
 }
 
 #[tokio::test]
@@ -191,6 +197,8 @@ async fn a_requeued_delivery_is_claimed_while_its_key_stays_busy() {
     let store = store(&schema).await;
     let names: Vec<String> = (0..60).map(|n| format!("e{n:02}")).collect();
     store
+        .parts()
+        .outbox
         .append_alone(&named(
             &names.iter().map(String::as_str).collect::<Vec<_>>(),
             Some("k"),
@@ -225,6 +233,7 @@ async fn a_requeued_delivery_is_claimed_while_its_key_stays_busy() {
         }));
         if order.len() == 10 {
             let requeued = store
+                .parts()
                 .requeue(&[head[0].lease.delivery_id()], now)
                 .await
                 .unwrap();
@@ -235,7 +244,7 @@ async fn a_requeued_delivery_is_claimed_while_its_key_stays_busy() {
             let between = order.iter().position(|id| id == "e00").unwrap()
                 - order.iter().position(|id| id == "requeued").unwrap();
             assert!(between <= 12, "found after {between} others");
-            store.close().await.unwrap();
+            store.parts().backend.close().await.unwrap();
             return;
         }
     }
@@ -258,6 +267,8 @@ async fn lanes_with_hot_keys_are_released_to_another_worker() {
             )
         });
         store
+            .parts()
+            .outbox
             .append_alone(&AppendBatch::new(events.collect(), at(0)))
             .await
             .unwrap();
@@ -298,7 +309,7 @@ async fn lanes_with_hot_keys_are_released_to_another_worker() {
         "half of the lanes"
     );
     assert_eq!(orphaned_lanes(&schema).await, 0);
-    store.close().await.unwrap();
+    store.parts().backend.close().await.unwrap();
 }
 
 /// A table rewrite moves the delivery's row. The completion then finds the row by index, and the key's next delivery
@@ -317,8 +328,10 @@ async fn a_rewritten_table_loses_no_completion() {
         .events
         .iter_mut()
         .for_each(|new| new.due_at = at(9_000));
-    store.append_alone(&filler).await.unwrap();
+    store.parts().outbox.append_alone(&filler).await.unwrap();
     store
+        .parts()
+        .outbox
         .append_alone(&named(&["e1", "e2"], Some("k"), at(0)))
         .await
         .unwrap();
@@ -345,7 +358,7 @@ async fn a_rewritten_table_loses_no_completion() {
         .collect();
     next.extend(worker.claim(5, at(2)).await);
     assert_eq!(ids(&next), ["e2"]);
-    store.close().await.unwrap();
+    store.parts().backend.close().await.unwrap();
 }
 
 /// A table rewrite moves the delivery's row. The failure must still count an attempt and schedule the retry.
@@ -354,7 +367,7 @@ async fn a_rewritten_table_loses_no_failure() {
     let schema = Schema::new();
     let store = store(&schema).await;
     let events = named(&["gone", "e"], None, at(0));
-    store.append_alone(&events).await.unwrap();
+    store.parts().outbox.append_alone(&events).await.unwrap();
     let mut worker = Worker::new(&store, &["h"], at(0)).await;
     let claimed = worker.claim(2, at(1)).await;
     assert_eq!(ids(&claimed), ["gone", "e"]);
@@ -369,11 +382,11 @@ async fn a_rewritten_table_loses_no_failure() {
         error: "{}".to_owned(),
     };
     let failure = Settlement::new(claimed[1].lease.clone(), verdict);
-    let settled = store.settle(&mut worker.session, &[failure], at(2)).await;
+    let settled = worker.session.settle(&[failure], at(2)).await;
     assert_eq!(settled.unwrap(), [Settled::Applied]);
     assert_eq!(ids(&worker.claim(1, at(3)).await), [""; 0]);
     assert_eq!(worker.claim(1, at(61)).await[0].attempts, 1);
-    store.close().await.unwrap();
+    store.parts().backend.close().await.unwrap();
 }
 
 /// Between a purge's two statements, the event gets a new delivery that completes. The event must then be retained.
@@ -382,6 +395,8 @@ async fn a_purge_rechecks_every_condition_when_it_deletes() {
     let schema = Schema::new();
     let store = store(&schema).await;
     store
+        .parts()
+        .outbox
         .append_alone(&named(&["e"], None, at(-900_000)))
         .await
         .unwrap();
@@ -420,7 +435,13 @@ async fn a_purge_rechecks_every_condition_when_it_deletes() {
     let mut later = named(&[], None, at(0));
     later.events.push(event("e", None, &["h", "late"], at(0)));
     assert_eq!(
-        store.append_alone(&later).await.unwrap().outcomes,
+        store
+            .parts()
+            .outbox
+            .append_alone(&later)
+            .await
+            .unwrap()
+            .outcomes,
         [AppendOutcome::Known { added: 1 }]
     );
     let added = worker.claim(1, at(0)).await;
@@ -433,8 +454,17 @@ async fn a_purge_rechecks_every_condition_when_it_deletes() {
     assert_eq!(row.get::<i64, _>(0), 0, "it completed just now");
     let mut request = PurgeRequest::new(10);
     request.completed_before = Some(at(-86_400));
-    assert_eq!(store.purge(&request).await.unwrap().events, 0);
-    store.close().await.unwrap();
+    assert_eq!(
+        store
+            .parts()
+            .retention
+            .purge(&request)
+            .await
+            .unwrap()
+            .events,
+        0
+    );
+    store.parts().backend.close().await.unwrap();
 }
 
 /// If a session's row is locked, by its own dispatch cycle or by another takeover, a later sweep takes the session
@@ -444,6 +474,8 @@ async fn a_takeover_does_not_wait_for_locks() {
     let schema = Schema::new();
     let store = store(&schema).await;
     store
+        .parts()
+        .outbox
         .append_alone(&named(&["e"], None, at(0)))
         .await
         .unwrap();
@@ -488,7 +520,7 @@ async fn a_takeover_does_not_wait_for_locks() {
     tx.rollback().await.unwrap();
     assert_eq!(ids(&heir.claim(1, after_the_lease()).await), ["e"]);
     assert_eq!(orphaned_lanes(&schema).await, 0);
-    store.close().await.unwrap();
+    store.parts().backend.close().await.unwrap();
 }
 
 #[tokio::test]
@@ -496,12 +528,19 @@ async fn a_locked_session_does_not_delay_the_takeover_of_other_sessions() {
     let schema = Schema::new();
     let store = store(&schema).await;
     store
+        .parts()
+        .outbox
         .append_alone(&named(&["a"], None, at(0)))
         .await
         .unwrap();
     let mut first = Worker::new(&store, &["h"], at(0)).await;
     assert_eq!(first.claim(1, at(0)).await.len(), 1);
-    store.append_alone(&event_for_other(at(1))).await.unwrap();
+    store
+        .parts()
+        .outbox
+        .append_alone(&event_for_other(at(1)))
+        .await
+        .unwrap();
     let mut second = Worker::new(&store, &["other"], at(1)).await;
     assert_eq!(second.claim(1, at(1)).await.len(), 1);
     let mut connection = connect().await;
@@ -534,7 +573,7 @@ async fn a_locked_session_does_not_delay_the_takeover_of_other_sessions() {
             .taken_over,
         1
     );
-    store.close().await.unwrap();
+    store.parts().backend.close().await.unwrap();
 }
 
 /// The first claim dead-letters a delivery whose event was deleted, and later deliveries continue.
@@ -544,6 +583,8 @@ async fn deliveries_without_their_event_are_dead_lettered() {
         let schema = Schema::new();
         let store = store(&schema).await;
         store
+            .parts()
+            .outbox
             .append_alone(&named(&["gone", "there"], key, at(0)))
             .await
             .unwrap();
@@ -561,6 +602,8 @@ async fn deliveries_without_their_event_are_dead_lettered() {
         assert_eq!(ids(&claimed), ["there"]);
         assert_eq!(worker.complete(&claimed[0], at(0)).await, Settled::Applied);
         let dead = store
+            .parts()
+            .admin
             .list_deliveries(&DeliveryQuery::all(), at(0))
             .await
             .unwrap()
@@ -580,7 +623,7 @@ async fn deliveries_without_their_event_are_dead_lettered() {
         let last = worker.turn(&[], 1, 1, at(0)).await.unwrap();
         assert!(last.runs.is_empty());
         worker.close(at(1)).await;
-        store.close().await.unwrap();
+        store.parts().backend.close().await.unwrap();
     }
 }
 
@@ -590,6 +633,8 @@ async fn the_attempt_count_does_not_overflow() {
     let schema = Schema::new();
     let store = store(&schema).await;
     store
+        .parts()
+        .outbox
         .append_alone(&named(&["e"], None, at(0)))
         .await
         .unwrap();
@@ -612,7 +657,7 @@ async fn the_attempt_count_does_not_overflow() {
     assert_eq!(worker.claim(1, at(0)).await[0].attempts, 32_768);
     let mut heir = Worker::new(&store, &["h"], after_the_lease()).await;
     assert_eq!(heir.claim(1, after_the_lease()).await[0].attempts, 32_769);
-    store.close().await.unwrap();
+    store.parts().backend.close().await.unwrap();
 }
 
 #[tokio::test]
@@ -628,7 +673,7 @@ async fn a_takeover_waits_for_the_lease_plus_a_margin_for_clock_skew() {
         "within the margin of a second"
     );
     assert_eq!(heir.sweep(&[], 1, at(31)).await.unwrap().taken_over, 1);
-    store.close().await.unwrap();
+    store.parts().backend.close().await.unwrap();
 }
 
 /// The store's own transactions do not inherit the application's default isolation level.
@@ -643,6 +688,8 @@ async fn takeovers_work_under_a_serializable_default() {
     store.setup().await.unwrap();
     let mut dead = Worker::new(&store, &["h"], at(0)).await;
     store
+        .parts()
+        .outbox
         .append_alone(&named(&["e"], Some("k"), at(0)))
         .await
         .unwrap();
@@ -663,5 +710,5 @@ async fn takeovers_work_under_a_serializable_default() {
     }
     assert!(claimed <= 6, "each heir may have held it for a while");
     assert_eq!(orphaned_lanes(&schema).await, 0);
-    store.close().await.unwrap();
+    store.parts().backend.close().await.unwrap();
 }

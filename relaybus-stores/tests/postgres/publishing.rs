@@ -63,7 +63,7 @@ async fn keys_keep_commit_order_with_concurrent_publishers() {
     let (count, looks) = watching.await.unwrap();
     assert_eq!(count as u64, 8 * EACH + 5, "seen in {looks} snapshots");
     assert!(looks > 20, "{looks} snapshots");
-    store.close().await.unwrap();
+    store.parts().backend.close().await.unwrap();
 }
 
 /// Checks the order of each key repeatedly until `ended` is set, and then once more. Returns the numbers of events and
@@ -131,7 +131,7 @@ async fn a_locked_key_blocks_only_its_own_events() {
     for task in waiting {
         task.await.unwrap().unwrap();
     }
-    store.close().await.unwrap();
+    store.parts().backend.close().await.unwrap();
 }
 
 /// Publishing needs no connection of the application's pool.
@@ -173,13 +173,20 @@ async fn an_exhausted_pool_stops_no_publish() {
         )],
         at(0),
     );
-    assert!(store.append_alone(&again).await.is_err());
+    assert!(store.parts().outbox.append_alone(&again).await.is_err());
     drop(taken);
     assert_eq!(
-        store.append_alone(&again).await.unwrap().outcomes[0].deliveries(),
+        store
+            .parts()
+            .outbox
+            .append_alone(&again)
+            .await
+            .unwrap()
+            .outcomes[0]
+            .deliveries(),
         1
     );
-    store.close().await.unwrap();
+    store.parts().backend.close().await.unwrap();
 }
 
 #[tokio::test]
@@ -192,7 +199,7 @@ async fn publishing_connections_close_when_idle_or_when_the_store_closes() {
         join_all((0..4).map(|n| publish(&store, one(10 * u64::from(closes) + n, None)))).await;
         assert_eq!(connections(&mut watch, &schema.name, 2).await, 2);
         if closes {
-            store.close().await.unwrap();
+            store.parts().backend.close().await.unwrap();
         } else {
             tokio::time::pause();
             for _ in 0..3 {
@@ -262,11 +269,11 @@ async fn deliveries_of_large_events_record_their_size() {
         }
         batch.events[0].envelope.payload =
             RawPayload::stored(format!("\"{}\"", "x".repeat(20_000)));
-        store.append_alone(&batch).await.unwrap();
+        store.parts().outbox.append_alone(&batch).await.unwrap();
         // Publish the event again for an additional handler.
         batch.events[0].handlers = [handler("h"), handler("later")].into();
         batch.events[0].fresh_id = false;
-        store.append_alone(&batch).await.unwrap();
+        store.parts().outbox.append_alone(&batch).await.unwrap();
         (large, small) = (large + 3, small + 2 * (i64::try_from(count).unwrap() - 1));
         let row = sqlx::query(AssertSqlSafe(sizes.clone()))
             .fetch_one(&mut connection)
@@ -279,5 +286,5 @@ async fn deliveries_of_large_events_record_their_size() {
         );
         assert_eq!(row.get::<i64, _>(2), large + small);
     }
-    store.close().await.unwrap();
+    store.parts().backend.close().await.unwrap();
 }

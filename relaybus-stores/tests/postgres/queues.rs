@@ -24,13 +24,13 @@ async fn claiming_for_one_tenant_does_not_read_another_tenants_backlog() {
     let store = builder.clone().build().unwrap();
     store.complete_setup().await.unwrap();
     fill(&store).await;
-    store.close().await.unwrap();
+    store.parts().backend.close().await.unwrap();
     let before: i64 = rows_read(&mut desk).await;
     let mut worker = worker(builder.build().unwrap()).await;
     claim_small(&mut worker).await;
     let store = Arc::clone(worker.store());
     worker.close(at(3)).await;
-    store.close().await.unwrap();
+    store.parts().backend.close().await.unwrap();
     let read: i64 = rows_read(&mut desk).await - before;
     assert!((100..i64::from(BACKLOG) / 4).contains(&read), "{read}");
 }

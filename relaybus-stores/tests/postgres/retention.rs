@@ -21,6 +21,8 @@ async fn an_event_without_a_recorded_completion_is_not_purged_early() {
     );
     for (id, age, records) in [("early", 2_999, 0), ("late", 3_001, 1)] {
         store
+            .parts()
+            .outbox
             .append_alone(&named(&[id], None, at(0)))
             .await
             .unwrap();
@@ -36,13 +38,19 @@ async fn an_event_without_a_recorded_completion_is_not_purged_early() {
     let purge = async |before: i64| {
         let mut request = PurgeRequest::new(100);
         request.completed_before = Some(at(before));
-        store.purge(&request).await.unwrap().events
+        store
+            .parts()
+            .retention
+            .purge(&request)
+            .await
+            .unwrap()
+            .events
     };
     // The event without a record is kept ten minutes longer. The other one is purged by its exact completion time.
     assert_eq!(purge(3_000).await, 0);
     assert_eq!(purge(3_599).await, 1, "the one whose completion is known");
     assert_eq!(purge(3_601).await, 1);
-    store.close().await.unwrap();
+    store.parts().backend.close().await.unwrap();
 }
 
 #[tokio::test]
@@ -50,6 +58,8 @@ async fn a_purge_spares_events_that_change_between_its_calls() {
     let desk: Desk = Desk::new().await;
     for (second, id) in (0..).zip(["first", "delivered", "locked", "last"]) {
         desk.store
+            .parts()
+            .outbox
             .append_alone(&named(&[id], None, at(second)))
             .await
             .unwrap();
@@ -58,7 +68,7 @@ async fn a_purge_spares_events_that_change_between_its_calls() {
     let mut request: PurgeRequest = PurgeRequest::new(1);
     request.completed_before = Some(at(9_000));
     let purge = async || {
-        let purged = desk.store.purge(&request).await.unwrap();
+        let purged = desk.store.parts().retention.purge(&request).await.unwrap();
         (purged.events, purged.more)
     };
     assert_eq!(purge().await, (1, true));

@@ -79,7 +79,7 @@ async fn purge(desk: &Desk, end: i64, expected: u64) {
     request.completed_before = Some(at(end * 60 + 3_600));
     let (mut events, mut more): (u64, bool) = (0, true);
     while more {
-        let purged = desk.store.purge(&request).await.unwrap();
+        let purged = desk.store.parts().retention.purge(&request).await.unwrap();
         (events, more) = (events + purged.events, purged.more);
     }
     assert_eq!(events, expected);
@@ -91,7 +91,12 @@ async fn erase(desk: &Desk, numbers: Range<i64>, keeps_dead: bool) -> u64 {
         .collect();
     let mut request: EraseRequest<'_> = EraseRequest::new(&ids);
     request.keeps_dead = keeps_dead;
-    desk.store.erase_payloads(&request).await.unwrap()
+    desk.store
+        .parts()
+        .retention
+        .erase_payloads(&request)
+        .await
+        .unwrap()
 }
 
 #[tokio::test]
@@ -144,7 +149,7 @@ async fn erasing_payloads_reads_a_large_backlog_only_once() {
     .await;
     println!("20 calls read {rows} deliveries");
     assert!((1..2 * EVENTS).contains(&rows));
-    desk.store.verify().await.unwrap();
+    desk.store.parts().backend.verify().await.unwrap();
     assert_eq!(erase(&desk, 0..100, false).await, 19, "dead and not parked");
 
     // Release 0.1.0 delays a delivery without setting `updated_at`.
@@ -153,7 +158,12 @@ async fn erasing_payloads_reads_a_large_backlog_only_once() {
         "UPDATE @deliveries SET available_at = now() WHERE id = 6",
     )
     .await;
-    desk.store.unerased_events(None).await.unwrap();
+    desk.store
+        .parts()
+        .retention
+        .unerased_events(None)
+        .await
+        .unwrap();
     assert_eq!(erase(&desk, 0..100, true).await, 0);
 }
 

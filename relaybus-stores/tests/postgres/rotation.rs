@@ -61,7 +61,7 @@ async fn database_of_app(server: &Server, name: &str) -> (Books, PgConnectOption
         .build()
         .unwrap();
     store.complete_setup().await.unwrap();
-    store.close().await.unwrap();
+    store.parts().backend.close().await.unwrap();
     (books, options)
 }
 
@@ -86,7 +86,14 @@ async fn survives(
         ledger.pool.set_connect_options(login(second));
         proxy.cut();
         until(name, async || {
-            ledger.bus.store().server_time().await.is_ok()
+            ledger
+                .bus
+                .store()
+                .parts()
+                .outbox
+                .server_time()
+                .await
+                .is_ok()
         })
         .await;
         ledger.pool.set_connect_options(login(first));

@@ -85,7 +85,7 @@ impl Place {
             let size: u64 = crowd_size();
             let mut batch = fresh(9_000_000, 1, |_| key.map(str::to_owned), &[handler], at(0));
             batch.events[0].due_at = at(due);
-            store.append_alone(&batch).await.unwrap();
+            store.parts().outbox.append_alone(&batch).await.unwrap();
             let copy = format!(
                 "INSERT INTO {0}.relaybus_deliveries (id, available_at, sequence, key, lane, handler, event_id)
                  SELECT nextval('{0}.relaybus_numbers'), d.available_at, CASE WHEN d.key IS NULL THEN NULL ELSE currval('{0}.relaybus_numbers') END,
@@ -105,7 +105,7 @@ impl Place {
                 .await;
             }
         }
-        store.close().await.unwrap();
+        store.parts().backend.close().await.unwrap();
         publish(&schema, 0, keys, at(1)).await;
         for table in ["deliveries", "events"] {
             run(
@@ -136,7 +136,7 @@ impl Place {
         let after = self.told(&mut worker, now).await;
         worker.turn(&done, 0, 1, now).await.unwrap();
         worker.close(now).await;
-        store.close().await.unwrap();
+        store.parts().backend.close().await.unwrap();
         (after - before) as f64 / WORK as f64
     }
 
@@ -177,8 +177,8 @@ async fn publish(schema: &Schema, from: u64, keys: bool, now: Timestamp) {
 /// Appends through a store that is closed afterwards, so that its reads are reported at once.
 async fn append(schema: &Schema, batch: &AppendBatch) {
     let store: PostgresStore = schema.builder().build().unwrap();
-    store.append_alone(batch).await.unwrap();
-    store.close().await.unwrap();
+    store.parts().outbox.append_alone(batch).await.unwrap();
+    store.parts().backend.close().await.unwrap();
 }
 
 async fn compare(what: &str, crowd: Crowd, others: &[&str]) {
@@ -307,7 +307,7 @@ async fn old_versions_of_the_session_row_do_not_slow_dispatch_cycles() {
         "turns slow down: {costs:.1?} pages a turn"
     );
     worker.close(at(600)).await;
-    store.close().await.unwrap();
+    store.parts().backend.close().await.unwrap();
 }
 
 /// Returns the pages that one worker's sweep reads while another worker runs a key with this many waiting deliveries.
@@ -315,7 +315,7 @@ async fn swept_beside(followers: u64) -> i64 {
     let schema = Schema::new();
     let setup: PostgresStore = schema.builder().build().unwrap();
     setup.setup().await.unwrap();
-    setup.close().await.unwrap();
+    setup.parts().backend.close().await.unwrap();
     let store = schema.builder().build().unwrap();
     let mut place = Place {
         schema,
@@ -368,7 +368,7 @@ async fn swept_beside(followers: u64) -> i64 {
     let after = place.told(&mut mine, at(20)).await;
     mine.close(at(21)).await;
     theirs.close(at(21)).await;
-    store.close().await.unwrap();
+    store.parts().backend.close().await.unwrap();
     after - before
 }
 

@@ -18,6 +18,8 @@ async fn run(connection: &mut PgConnection, sql: String) {
 
 async fn works(store: &PostgresStore, id: &str) {
     store
+        .parts()
+        .outbox
         .append_alone(&named(&[id], Some("k"), at(0)))
         .await
         .unwrap();
@@ -47,8 +49,8 @@ async fn fifty_setups_at_once_all_succeed() {
     }
     works(&stores[0], "e").await;
     for store in stores {
-        store.verify().await.unwrap();
-        store.close().await.unwrap();
+        store.parts().backend.verify().await.unwrap();
+        store.parts().backend.close().await.unwrap();
     }
 }
 
@@ -74,7 +76,7 @@ async fn tables_of_another_layout_are_rejected_and_left_alone() {
         words.contains("TypeScript edition") && words.contains("nothing was changed"),
         "{words}"
     );
-    assert!(store.verify().await.is_err());
+    assert!(store.parts().backend.verify().await.is_err());
     let count = format!(
         "SELECT count(*) FROM pg_class WHERE relnamespace = '{}'::regnamespace AND relkind = 'r'",
         schema.name
@@ -87,8 +89,8 @@ async fn tables_of_another_layout_are_rejected_and_left_alone() {
     let other = schema.builder().table_prefix("bus_").build().unwrap();
     other.setup().await.unwrap();
     works(&other, "e").await;
-    other.close().await.unwrap();
-    store.close().await.unwrap();
+    other.parts().backend.close().await.unwrap();
+    store.parts().backend.close().await.unwrap();
 }
 
 #[tokio::test]
@@ -144,7 +146,7 @@ async fn the_error_on_a_read_only_connection_names_the_possible_causes() {
     let batch = named(&["e"], None, at(0));
     let mut tx = store.begin(&TransactionOptions::default()).await.unwrap();
     for refused in [
-        store.append_alone(&batch).await,
+        store.parts().outbox.append_alone(&batch).await,
         store.append(tx.handle(), &batch).await,
     ] {
         let words = refused.unwrap_err().to_string();
@@ -154,18 +156,18 @@ async fn the_error_on_a_read_only_connection_names_the_possible_causes() {
         );
     }
     drop(tx);
-    store.close().await.unwrap();
+    store.parts().backend.close().await.unwrap();
 }
 
 #[tokio::test]
 async fn a_store_that_is_not_set_up_says_so() {
     let schema = Schema::new();
     let store = schema.builder().build().unwrap();
-    let error = store.verify().await.unwrap_err();
+    let error = store.parts().backend.verify().await.unwrap_err();
     assert!(error.to_string().contains("call `setup`"), "{error}");
-    let error = store.statistics(at(0)).await.unwrap_err();
+    let error = store.parts().statistics(at(0)).await.unwrap_err();
     assert!(error.to_string().contains("call `setup`"), "{error}");
-    store.close().await.unwrap();
+    store.parts().backend.close().await.unwrap();
 }
 
 /// Another role runs the DDL script. The store's role may only read and write rows, and has an empty search path.
@@ -196,14 +198,16 @@ async fn the_runtime_role_needs_only_dml_privileges() {
         .completion_history(true)
         .build()
         .unwrap();
-    store.verify().await.unwrap();
+    store.parts().backend.verify().await.unwrap();
     store.setup().await.unwrap();
     works(&store, "e").await;
     store
+        .parts()
+        .retention
         .purge(&relaybus::store::PurgeRequest::new(10))
         .await
         .unwrap();
-    store.close().await.unwrap();
+    store.parts().backend.close().await.unwrap();
     run(
         &mut connection,
         format!("DROP OWNED BY {role}; DROP ROLE {role}"),
@@ -221,7 +225,7 @@ async fn setup_works_when_a_table_name_starts_with_the_same_letter_as_the_prefix
         let store = builder.completion_history(history).build().unwrap();
         store.setup().await.unwrap();
         works(&store, &format!("history-{history}")).await;
-        store.close().await.unwrap();
+        store.parts().backend.close().await.unwrap();
     }
 }
 
@@ -238,7 +242,7 @@ async fn stores_with_different_prefixes_can_share_a_schema() {
         works(store, &format!("e{n}")).await;
     }
     for store in stores {
-        store.close().await.unwrap();
+        store.parts().backend.close().await.unwrap();
     }
 }
 
@@ -269,7 +273,9 @@ async fn concurrent_setups_upgrade_older_tables_in_place() {
     let schema = Schema::new();
     let old = schema.builder().build().unwrap();
     old.setup().await.unwrap();
-    old.append_alone(&named(&["before"], Some("k"), at(0)))
+    old.parts()
+        .outbox
+        .append_alone(&named(&["before"], Some("k"), at(0)))
         .await
         .unwrap();
     let mut connection = connect().await;
@@ -277,7 +283,13 @@ async fn concurrent_setups_upgrade_older_tables_in_place() {
     let later: Vec<PostgresStore> = (0..10)
         .map(|_| schema.builder().upgraded_by(&STEPS).build().unwrap())
         .collect();
-    let error = later[0].verify().await.unwrap_err().to_string();
+    let error = later[0]
+        .parts()
+        .backend
+        .verify()
+        .await
+        .unwrap_err()
+        .to_string();
     assert!(
         error.contains(&format!("schema revision {REVISION}")) && error.contains("call `setup`"),
         "{error}"
@@ -309,7 +321,7 @@ async fn concurrent_setups_upgrade_older_tables_in_place() {
     assert_eq!(ids(&worker.claim(10, at(1)).await), ["before"]);
     worker.close(at(1)).await;
     old.setup().await.unwrap();
-    old.verify().await.unwrap();
+    old.parts().backend.verify().await.unwrap();
     assert_eq!(revision(&mut connection, &schema).await, REVISION + 2);
     let lock_out = format!(
         "UPDATE {}.relaybus_meta SET value = {} WHERE name = 'version'",
@@ -317,7 +329,7 @@ async fn concurrent_setups_upgrade_older_tables_in_place() {
         REVISION + 2
     );
     run(&mut connection, lock_out).await;
-    for rejected in [old.setup().await, old.verify().await] {
+    for rejected in [old.setup().await, old.parts().backend.verify().await] {
         let error = rejected.unwrap_err().to_string();
         assert!(error.contains("upgrade the program"), "{error}");
     }
@@ -325,9 +337,9 @@ async fn concurrent_setups_upgrade_older_tables_in_place() {
     assert_eq!(ids(&worker.claim(10, at(2)).await), ["before"]);
     worker.close(at(2)).await;
     for store in later {
-        store.close().await.unwrap();
+        store.parts().backend.close().await.unwrap();
     }
-    old.close().await.unwrap();
+    old.parts().backend.close().await.unwrap();
 }
 
 /// The script for migration tools creates new tables, upgrades older ones, and is idempotent.
@@ -354,9 +366,9 @@ async fn the_schema_script_also_upgrades_tables() {
     }
     assert_eq!(revision(&mut connection, &schema).await, REVISION + 2);
     let store = later.build().unwrap();
-    store.verify().await.unwrap();
+    store.parts().backend.verify().await.unwrap();
     works(&store, "e").await;
-    store.close().await.unwrap();
+    store.parts().backend.close().await.unwrap();
 }
 
 /// An upgrade that fails halfway keeps its completed revisions, and the previous release keeps working.
@@ -369,10 +381,10 @@ async fn a_failed_upgrade_records_only_complete_revisions() {
     let later = schema.builder().upgraded_by(&BROKEN).build().unwrap();
     later.setup().await.unwrap_err();
     assert_eq!(revision(&mut connect().await, &schema).await, REVISION + 1);
-    old.verify().await.unwrap();
+    old.parts().backend.verify().await.unwrap();
     works(&old, "e").await;
-    later.close().await.unwrap();
-    old.close().await.unwrap();
+    later.parts().backend.close().await.unwrap();
+    old.parts().backend.close().await.unwrap();
 }
 
 /// When the tables change under a running worker, it prepares its statements again.
@@ -392,12 +404,16 @@ async fn a_worker_continues_after_alter_table() {
     for (round, change) in changes.iter().enumerate() {
         let id = format!("e{round}");
         store
+            .parts()
+            .outbox
             .append_alone(&named(&[&id], None, at(0)))
             .await
             .unwrap();
         worker.turn(&[], 0, 1, at(0)).await.unwrap();
         assert_eq!(
             store
+                .parts()
+                .admin
                 .list_deliveries(&DeliveryQuery::all(), at(0))
                 .await
                 .unwrap()
@@ -417,6 +433,8 @@ async fn a_worker_continues_after_alter_table() {
         assert_eq!(worker.complete(&got[0], at(0)).await, Settled::Applied);
         assert!(
             store
+                .parts()
+                .admin
                 .list_deliveries(&DeliveryQuery::all(), at(0))
                 .await
                 .unwrap()
@@ -425,7 +443,7 @@ async fn a_worker_continues_after_alter_table() {
         );
     }
     worker.close(at(0)).await;
-    store.close().await.unwrap();
+    store.parts().backend.close().await.unwrap();
 }
 
 /// Emptied tables lack the handlers that a worker has cached. Its session ends, and its next session registers them
@@ -441,6 +459,8 @@ async fn emptying_the_tables_ends_a_workers_session() {
     let mut connection = connect().await;
     let mut worker = Worker::new(&store, &["h"], at(0)).await;
     store
+        .parts()
+        .outbox
         .append_alone(&named(&["before"], None, at(0)))
         .await
         .unwrap();
@@ -449,11 +469,13 @@ async fn emptying_the_tables_ends_a_workers_session() {
         .map(|name| format!("{}.relaybus_{name}", schema.name));
     run(&mut connection, format!("TRUNCATE {}", tables.join(", "))).await;
     let first = AppendBatch::new(vec![event("first", None, &["another"], at(0))], at(0));
-    other.append_alone(&first).await.unwrap();
+    other.parts().outbox.append_alone(&first).await.unwrap();
     let lost = worker.sweep(&[], 10, at(1)).await.unwrap_err();
     assert!(matches!(lost, relaybus::Error::SessionLost), "{lost}");
     let mut worker = Worker::new(&store, &["h"], at(1)).await;
     store
+        .parts()
+        .outbox
         .append_alone(&named(&["after"], None, at(1)))
         .await
         .unwrap();
@@ -462,8 +484,8 @@ async fn emptying_the_tables_ends_a_workers_session() {
     assert_eq!(ids(&another.claim(10, at(1)).await), ["first"]);
     worker.close(at(1)).await;
     another.close(at(1)).await;
-    store.close().await.unwrap();
-    other.close().await.unwrap();
+    store.parts().backend.close().await.unwrap();
+    other.parts().backend.close().await.unwrap();
 }
 
 /// Whatever a role or a database sets for its connections, the store's statements mean the same.
@@ -489,10 +511,14 @@ async fn unusual_connection_settings_do_not_affect_the_store() {
         store.setup().await.unwrap();
         let mut dead = Worker::new(&store, &["h"], at(0)).await;
         store
+            .parts()
+            .outbox
             .append_alone(&named(&["keyed"], Some("k"), at(0)))
             .await
             .unwrap();
         store
+            .parts()
+            .outbox
             .append_alone(&named(&["other"], None, at(0)))
             .await
             .unwrap();
@@ -508,7 +534,7 @@ async fn unusual_connection_settings_do_not_affect_the_store() {
             );
         }
         heir.close(after_the_lease()).await;
-        store.close().await.unwrap();
+        store.parts().backend.close().await.unwrap();
     }
 }
 
@@ -527,12 +553,12 @@ async fn a_database_whose_encoding_is_not_utf_8_is_rejected() {
     let store = PostgresStore::with_options(options().database(&name))
         .build()
         .unwrap();
-    for refused in [store.setup().await, store.verify().await] {
+    for refused in [store.setup().await, store.parts().backend.verify().await] {
         let error = refused.unwrap_err();
         assert_eq!(error.code(), "RELAYBUS_CONFIGURATION");
         assert!(error.to_string().contains("LATIN1"), "{error}");
     }
-    store.close().await.unwrap();
+    store.parts().backend.close().await.unwrap();
     run(&mut admin, format!("DROP DATABASE {name} WITH (FORCE)")).await;
 }
 
@@ -552,10 +578,17 @@ async fn debug_output_has_no_password() {
 async fn tables_with_an_empty_meta_table_are_not_reported_as_missing() {
     let desk = crate::admin_kit::Desk::new().await;
     desk.run("DELETE FROM @meta").await;
-    let message: String = desk.store.verify().await.unwrap_err().to_string();
+    let message: String = desk
+        .store
+        .parts()
+        .backend
+        .verify()
+        .await
+        .unwrap_err()
+        .to_string();
     assert!(message.contains("relaybus_meta` is empty"), "{message}");
     desk.store.setup().await.unwrap();
-    desk.store.verify().await.unwrap();
+    desk.store.parts().backend.verify().await.unwrap();
 }
 
 #[tokio::test]
@@ -568,7 +601,7 @@ async fn the_error_for_a_copy_without_some_tables_names_the_script_that_restores
     for result in [
         open().setup().await,
         open().complete_setup().await,
-        open().verify().await,
+        open().parts().backend.verify().await,
     ] {
         let error: String = result.unwrap_err().to_string();
         assert!(error.contains("`relaybus setup --print`"), "{error}");
@@ -589,11 +622,11 @@ async fn tables_that_were_copied_from_sqlite_are_rejected_with_advice() {
     );
     run(&mut connection, copy).await;
     let store: PostgresStore = schema.builder().build().unwrap();
-    for result in [store.setup().await, store.verify().await] {
+    for result in [store.setup().await, store.parts().backend.verify().await] {
         let error: String = result.unwrap_err().to_string();
         assert!(error.contains("another store's layout"), "{error}");
     }
-    store.close().await.unwrap();
+    store.parts().backend.close().await.unwrap();
     // Following the advice works.
     run(&mut connection, format!("DROP TABLE {name}.relaybus_meta")).await;
     let store: PostgresStore = schema.builder().build().unwrap();

@@ -51,7 +51,7 @@ async fn a_renamed_schema_uses_its_own_tables() {
         let before: usize = warnings.count(OUTDATED);
         match is_set_up {
             true => store.setup().await.unwrap(),
-            false => store.verify().await.unwrap(),
+            false => store.parts().backend.verify().await.unwrap(),
         }
         assert_eq!(warnings.count(OUTDATED) > before, !is_set_up);
         bus.publish_detached(Note {}).await.unwrap();

@@ -2,9 +2,10 @@
 
 use std::time::Duration;
 
-use relaybus::store::{ClaimRequest, EventStore, HandlerSlots, SessionRequest, TurnRequest};
+use relaybus::store::{
+    ClaimRequest, EventStore, HandlerSlots, SessionRequest, StoreSession, TurnRequest,
+};
 use relaybus_stores::PostgresStore;
-use relaybus_stores::postgres::PostgresSession;
 
 use crate::kit::{Schema, at, connect, handler, named};
 
@@ -15,23 +16,28 @@ async fn filled(schema: &Schema) -> PostgresStore {
     store.setup().await.unwrap();
     let ids: Vec<String> = (0..EVENTS).map(|number| format!("e-{number}")).collect();
     let ids: Vec<&str> = ids.iter().map(String::as_str).collect();
-    store.append_alone(&named(&ids, None, at(0))).await.unwrap();
+    store
+        .parts()
+        .outbox
+        .append_alone(&named(&ids, None, at(0)))
+        .await
+        .unwrap();
     store
 }
 
-async fn one_of(sessions: usize, store: &PostgresStore, owner: &str) -> PostgresSession {
+async fn one_of(sessions: usize, store: &PostgresStore, owner: &str) -> Box<dyn StoreSession> {
     let mut request =
         SessionRequest::new(owner, vec![handler("h")], Duration::from_secs(30), at(1));
     request.siblings = sessions - 1;
-    store.open_session(&request).await.unwrap()
+    store.parts().outbox.open_session(&request).await.unwrap()
 }
 
 /// Runs a sweep, and returns the number of runs that it claimed.
-async fn sweep(store: &PostgresStore, session: &mut PostgresSession) -> usize {
+async fn sweep(store: &PostgresStore, session: &mut dyn StoreSession) -> usize {
     let slots = [HandlerSlots::new(handler("h"), EVENTS)];
     let mut request = TurnRequest::new(at(2)).claiming(ClaimRequest::new(&slots, EVENTS, 1));
     request.sweep = true;
-    store.turn(session, &request).await.unwrap().runs.len()
+    session.turn(&request).await.unwrap().runs.len()
 }
 
 /// How often the handler's lanes have changed their owners.
@@ -50,7 +56,7 @@ async fn two_sessions_each_own_their_share_of_lanes_at_their_first_claim() {
     assert!((60..140).contains(&share), "{share}");
     let mut second = one_of(2, &store, "second").await;
     assert_eq!(sweep(&store, &mut second).await, EVENTS - share);
-    store.close().await.unwrap();
+    store.parts().backend.close().await.unwrap();
 }
 
 #[tokio::test]
@@ -60,7 +66,7 @@ async fn lanes_reserved_for_an_unopened_session_become_available_after_one_sweep
     let mut only = one_of(2, &store, "only").await;
     let share = sweep(&store, &mut only).await;
     assert_eq!(sweep(&store, &mut only).await, EVENTS - share);
-    store.close().await.unwrap();
+    store.parts().backend.close().await.unwrap();
 }
 
 /// Three sessions cannot share 256 lanes equally. They must not rebalance the extra lane, because a moving lane briefly
@@ -80,5 +86,5 @@ async fn no_lane_moves_after_three_sessions_start() {
         sweep(&store, session).await;
     }
     assert_eq!(lane_changes(&schema).await, at_start);
-    store.close().await.unwrap();
+    store.parts().backend.close().await.unwrap();
 }

@@ -33,6 +33,8 @@ async fn publish(
     now: Timestamp,
 ) {
     store
+        .parts()
+        .outbox
         .append_alone(&fresh(
             from,
             count,
@@ -95,7 +97,7 @@ async fn an_unkeyed_backlog_does_not_starve_a_new_keyed_delivery() {
                     "not found in {rounds} claims; completions apart: {apart}, offset {offset}"
                 );
             }
-            store.close().await.unwrap();
+            store.parts().backend.close().await.unwrap();
         }
     }
 }
@@ -151,7 +153,7 @@ async fn the_store_reports_more_work_until_it_has_scanned_every_handlers_deliver
             "from handler {first} on, and {other}, in round {number}"
         );
     }
-    store.close().await.unwrap();
+    store.parts().backend.close().await.unwrap();
 }
 
 #[tokio::test]
@@ -179,7 +181,7 @@ async fn a_keys_next_deliveries_are_claimed_when_completing_and_claiming_are_sep
             "its next run was not found at second {seconds}"
         );
     }
-    store.close().await.unwrap();
+    store.parts().backend.close().await.unwrap();
 }
 
 #[tokio::test]
@@ -201,7 +203,7 @@ async fn an_unkeyed_backlog_does_not_starve_a_key_with_many_deliveries() {
             "nothing of the key in {idle} claims, {left} are left"
         );
     }
-    store.close().await.unwrap();
+    store.parts().backend.close().await.unwrap();
 }
 
 #[derive(relaybus::Event, serde::Serialize, serde::Deserialize)]
@@ -240,5 +242,5 @@ async fn a_session_at_its_claim_limit_claims_again_without_waiting_for_a_poll() 
         ended.load(Ordering::SeqCst)
     );
     bus.stop().await.unwrap();
-    store.close().await.unwrap();
+    store.parts().backend.close().await.unwrap();
 }

@@ -219,7 +219,7 @@ async fn setup_adds_the_limits_to_an_older_function_and_keeps_its_attributes() {
 #[tokio::test]
 async fn an_sql_publish_fails_if_its_snapshot_predates_a_new_subscription() {
     let rig = Rig::new().await;
-    let subscriptions = rig.desk.store.subscription_store().unwrap();
+    let subscriptions = &*rig.desk.store.parts().subscriptions;
     let mut old = rig
         .desk
         .run("BEGIN ISOLATION LEVEL REPEATABLE READ; SELECT @publish('note.v1', '1')")

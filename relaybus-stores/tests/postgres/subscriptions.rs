@@ -20,7 +20,7 @@ const WITHOUT_ADDITIONS: &str = "DROP TABLE @subscriptions; DROP SEQUENCE @subsc
 #[tokio::test]
 async fn a_publisher_checks_for_new_subscriptions_after_waiting_for_its_key() {
     let desk = Desk::new().await;
-    let subscriptions = desk.store.subscription_store().unwrap();
+    let subscriptions = &*desk.store.parts().subscriptions;
     let many: Vec<String> = (0..130).map(|number| format!("k{number}")).collect();
     for (round, keys) in [&many[..1], &many[..2], &many[..]].into_iter().enumerate() {
         let mut holder = desk
@@ -132,7 +132,7 @@ async fn a_failed_backfill_is_logged_with_stage_backfill() {
         .build()
         .unwrap();
     bus.start().await.unwrap();
-    desk.store.force_close();
+    desk.store.parts().backend.force_close();
     relaybus_servers::wait::until("the backfill task fails", async || {
         warnings.count("stage=\"backfill\"") > 0
     })

@@ -55,7 +55,7 @@ async fn number(desk: &Desk, query: &str) -> i64 {
 
 async fn list(store: &PostgresStore, due_by: Timestamp) -> Vec<StoredTimer> {
     let query = TimerQuery::new(due_by, 100);
-    store.list_timers(&query).await.unwrap()
+    store.parts().outbox.list_timers(&query).await.unwrap()
 }
 
 fn assert_says<T: std::fmt::Debug>(result: Result<T>, words: &str) {
@@ -82,7 +82,7 @@ async fn the_timers_table_is_required_only_when_timers_are_enabled() {
         let store: PostgresStore = timers.clone().build().unwrap();
         desk.store.complete_setup().await.unwrap();
         assert_eq!(number(&desk, OBJECTS).await, 0);
-        assert_says(store.verify().await, "`timers(true)` needs");
+        assert_says(store.parts().backend.verify().await, "`timers(true)` needs");
         match sql {
             Some(sql) => {
                 let script = sqlx::raw_sql(AssertSqlSafe(sql));
@@ -93,8 +93,8 @@ async fn the_timers_table_is_required_only_when_timers_are_enabled() {
         assert_eq!(number(&desk, OBJECTS).await, 2);
         assert_eq!(number(&desk, REVISIONS).await, revisions);
         for (store, has_timers) in [(&store, true), (&desk.store, false)] {
-            store.verify().await.unwrap();
-            assert_eq!(store.capabilities().timers, has_timers);
+            store.parts().backend.verify().await.unwrap();
+            assert_eq!(store.parts().backend.capabilities().timers, has_timers);
         }
         desk.run("DROP INDEX @timers_due").await;
         store.complete_setup().await.unwrap();
@@ -137,8 +137,11 @@ async fn an_unprivileged_role_uses_timers_unless_row_level_security_hides_them()
 
     desk.run("ALTER TABLE @timers ENABLE ROW LEVEL SECURITY")
         .await;
-    assert_says(restricted(true).verify().await, "row-level security");
-    restricted(false).verify().await.unwrap();
+    assert_says(
+        restricted(true).parts().backend.verify().await,
+        "row-level security",
+    );
+    restricted(false).parts().backend.verify().await.unwrap();
     desk.run(&format!("DROP OWNED BY {role}; DROP ROLE {role}"))
         .await;
 }
@@ -235,7 +238,7 @@ async fn setting_cancelling_and_idle_polling_of_timers_cost_one_statement_each()
         .schema(&desk.schema.name)
         .wake_up(WakeUpMode::Poll);
     let bus: RelayBus<PostgresStore> = bus(builder.clone().timers(true).build().unwrap());
-    bus.store().verify().await.unwrap();
+    bus.store().parts().backend.verify().await.unwrap();
     let mut tx = begin(bus.store()).await;
     let set = statements(&proxy, async || {
         let set = bus.publish(&mut tx, Reminder {}).delay("1h");
@@ -257,7 +260,7 @@ async fn setting_cancelling_and_idle_polling_of_timers_cost_one_statement_each()
 
     let plain: PostgresStore = builder.clone().build().unwrap();
     plain.complete_setup().await.unwrap();
-    plain.verify().await.unwrap();
+    plain.parts().backend.verify().await.unwrap();
     // The checks above only look for the table in the catalog, to see who can read it.
     proxy.misspell("relaybus_timers");
     assert_eq!(with, idle(self::bus(plain)).await + 1);
@@ -265,7 +268,10 @@ async fn setting_cancelling_and_idle_polling_of_timers_cost_one_statement_each()
     // timers never used that table.
     let timers: PostgresStore = builder.timers(true).build().unwrap();
     let query = TimerQuery::new(at(0), 1);
-    assert_says(timers.list_timers(&query).await, "tables are missing");
+    assert_says(
+        timers.parts().outbox.list_timers(&query).await,
+        "tables are missing",
+    );
 }
 
 /// Returns how many pages of the timers and their indexes were read since the last call, and reopens the store.
@@ -380,7 +386,14 @@ async fn a_timer_uses_the_servers_clock_and_not_the_callers() {
         tx.commit().await.unwrap();
         assert_eq!(number(&desk, MINUTES).await, minutes);
     }
-    let now: Timestamp = desk.store.server_time().await.unwrap().unwrap();
+    let now: Timestamp = desk
+        .store
+        .parts()
+        .outbox
+        .server_time()
+        .await
+        .unwrap()
+        .unwrap();
     let fast = relaybus::clock::VirtualClock::starting_at(now.after(Duration::from_secs(3_600)));
     let setter = RelayBus::builder(with_timers(&desk.schema))
         .clock(fast)
@@ -424,9 +437,11 @@ async fn an_event_with_a_month_old_uuid_v7_is_handled_normally() {
         new.fresh_id = true;
         ids.push(new.envelope.id.clone());
         let batch = AppendBatch::new(vec![new], at(0));
-        store.append_alone(&batch).await.unwrap();
+        store.parts().outbox.append_alone(&batch).await.unwrap();
         desk.only(&id).await;
         let erased = store
+            .parts()
+            .retention
             .erase_payloads(&EraseRequest::new(&ids[ids.len() - 1..]))
             .await;
         assert_eq!(erased.unwrap(), 0, "{id} is still pending");
@@ -434,11 +449,24 @@ async fn an_event_with_a_month_old_uuid_v7_is_handled_normally() {
         assert_eq!(crate::kit::ids(&claimed), [id.as_str()]);
         worker.complete(&claimed[0], at(1)).await;
     }
-    let erased = store.erase_payloads(&EraseRequest::new(&ids)).await;
+    let erased = store
+        .parts()
+        .retention
+        .erase_payloads(&EraseRequest::new(&ids))
+        .await;
     assert_eq!(erased.unwrap(), 3);
     for (before, events) in [(-1, 0), (9_000, 3)] {
         let mut request = PurgeRequest::new(100);
         request.completed_before = Some(at(before));
-        assert_eq!(store.purge(&request).await.unwrap().events, events);
+        assert_eq!(
+            store
+                .parts()
+                .retention
+                .purge(&request)
+                .await
+                .unwrap()
+                .events,
+            events
+        );
     }
 }

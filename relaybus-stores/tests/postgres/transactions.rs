@@ -45,6 +45,8 @@ async fn a_dropped_begin_leaves_no_open_transaction() {
             // The pool has one connection. If a transaction were left open on it, this event would never become
             // visible.
             store
+                .parts()
+                .outbox
                 .append_alone(&named(&[&format!("e{round}")], None, at(0)))
                 .await
                 .unwrap();
@@ -67,7 +69,7 @@ async fn a_dropped_begin_leaves_no_open_transaction() {
         // sleep: `pg_stat_activity` can only be polled.
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
-    store.close().await.unwrap();
+    store.parts().backend.close().await.unwrap();
 }
 
 /// PostgreSQL answers the commit of a failed transaction with success. The store says
@@ -85,11 +87,13 @@ async fn committing_after_an_ignored_sql_error_reports_a_rollback() {
     assert!(matches!(tx.commit().await, Err(CommitError::RolledBack(_))));
     assert_eq!(count(&schema).await, 0);
     store
+        .parts()
+        .outbox
         .append_alone(&named(&["kept"], None, at(0)))
         .await
         .unwrap();
     assert_eq!(count(&schema).await, 1);
-    store.close().await.unwrap();
+    store.parts().backend.close().await.unwrap();
 }
 
 #[tokio::test]
@@ -136,7 +140,7 @@ async fn a_serialization_failure_at_commit_has_its_own_error_variant() {
         "{failed:?}"
     );
     assert_eq!(count(&schema).await, 1);
-    store.close().await.unwrap();
+    store.parts().backend.close().await.unwrap();
 }
 
 /// The application's own statements return sqlx errors, and it needs to know which of them allow a retry.
@@ -182,7 +186,7 @@ async fn applications_can_recognize_serialization_failures_in_sqlx_errors() {
     assert!(!is_serialization_failure(&error), "{error}");
     assert!(!is_serialization_failure(&sqlx::Error::PoolTimedOut));
     second.rollback().await.unwrap();
-    store.close().await.unwrap();
+    store.parts().backend.close().await.unwrap();
 }
 
 #[tokio::test]
@@ -227,10 +231,12 @@ async fn a_transaction_timeout_applies_only_to_that_transaction() {
     assert_eq!(error.code(), "RELAYBUS_TRANSACTION_TIMEOUT", "{error:?}");
     assert_eq!(count(&schema).await, 0);
     store
+        .parts()
+        .outbox
         .append_alone(&named(&["next"], None, at(0)))
         .await
         .unwrap();
-    store.close().await.unwrap();
+    store.parts().backend.close().await.unwrap();
 }
 
 /// From version 17, the server also ends a transaction that runs many short statements. This must apply even to the
@@ -262,7 +268,7 @@ async fn the_timeout_ends_a_busy_transaction() {
     }
     assert_eq!(ended.as_deref(), Some("25P04"));
     tx.rollback().await.unwrap();
-    store.close().await.unwrap();
+    store.parts().backend.close().await.unwrap();
 }
 
 #[tokio::test]
@@ -271,6 +277,8 @@ async fn terminated_connections_are_replaced() {
     let name = format!("kill-{}", schema.name);
     let store = one_connection(&schema, &name).await;
     store
+        .parts()
+        .outbox
         .append_alone(&named(&["before"], None, at(0)))
         .await
         .unwrap();
@@ -283,12 +291,14 @@ async fn terminated_connections_are_replaced() {
             .await
             .unwrap();
         store
+            .parts()
+            .outbox
             .append_alone(&named(&[&format!("e{round}")], Some("k"), at(0)))
             .await
             .unwrap();
     }
     assert_eq!(count(&schema).await, 6);
-    store.close().await.unwrap();
+    store.parts().backend.close().await.unwrap();
 }
 
 async fn setting(connection: &mut sqlx::PgConnection, name: &str) -> String {
@@ -311,11 +321,13 @@ async fn transactions_use_tcp_keepalives_to_detect_a_lost_client() {
         assert_eq!(setting(tx.connection(), "tcp_keepalives_idle").await, "10");
         tx.commit().await.unwrap();
     }
-    own.close().await.unwrap();
+    own.parts().backend.close().await.unwrap();
     let pool = sqlx::postgres::PgPoolOptions::new().max_connections(1);
     let store = PostgresStore::with_pool(pool.connect_lazy_with(options()));
     let store = store.schema(&schema.name).build().unwrap();
     store
+        .parts()
+        .outbox
         .append_alone(&named(&["a"], None, at(0)))
         .await
         .unwrap();
@@ -351,7 +363,7 @@ async fn transactions_use_tcp_keepalives_to_detect_a_lost_client() {
     assert_eq!(setting(&mut connection, "tcp_user_timeout").await, "0");
     drop(connection);
     worker.close(at(2)).await;
-    store.close().await.unwrap();
+    store.parts().backend.close().await.unwrap();
 }
 
 /// An abandoned transaction keeps its deliveries locked. Calls that inspect them must not occupy the store's few
@@ -362,6 +374,8 @@ async fn inspecting_a_locked_delivery_does_not_hold_a_connection_for_long() {
     let store = schema.builder().build().unwrap();
     store.setup().await.unwrap();
     store
+        .parts()
+        .outbox
         .append_alone(&named(&["a"], None, at(0)))
         .await
         .unwrap();
@@ -373,19 +387,19 @@ async fn inspecting_a_locked_delivery_does_not_hold_a_connection_for_long() {
     let looks: Vec<_> = (0..8)
         .map(|_| {
             let (store, lease) = (store.clone(), claimed.lease.clone());
-            tokio::spawn(async move { store.inspect(&lease).await })
+            tokio::spawn(async move { store.parts().outbox.inspect(&lease).await })
         })
         .collect();
     for look in looks {
         let error = look.await.unwrap().unwrap_err();
         assert!(error.is_retryable(), "{error}");
     }
-    store.server_time().await.unwrap();
+    store.parts().outbox.server_time().await.unwrap();
     tx.rollback().await.unwrap();
     assert_eq!(
-        store.inspect(&claimed.lease).await.unwrap(),
+        store.parts().outbox.inspect(&claimed.lease).await.unwrap(),
         LeaseState::Held
     );
     worker.close(at(2)).await;
-    store.close().await.unwrap();
+    store.parts().backend.close().await.unwrap();
 }

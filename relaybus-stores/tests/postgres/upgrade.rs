@@ -83,7 +83,7 @@ async fn await_revision_5(desk: &Desk) {
 }
 
 async fn problems(store: &PostgresStore) -> String {
-    let found = store.operate().unwrap().database_problems(at(0)).await;
+    let found = store.parts().admin.database_problems(at(0)).await;
     found.unwrap().into_iter().map(|one| one.headline).collect()
 }
 
@@ -136,7 +136,7 @@ async fn an_index_build_does_not_block_the_startup_of_other_stores() {
 
     let other = open(&desk.schema);
     other.setup().await.unwrap();
-    other.verify().await.unwrap();
+    other.parts().backend.verify().await.unwrap();
     desk.publish("e", None, "h").await;
     let mut worker = Worker::new(&other, &["h"], at(0)).await;
     let claimed = worker.claim(1, at(0)).await;
@@ -309,7 +309,12 @@ async fn a_worker_can_complete_a_claimed_delivery_after_an_upgrade_rewrites_the_
     let desk = Desk::new().await;
     let delayed = ["done", "retried"].map(|id| event(id, None, &["h"], at(0)));
     let batch = AppendBatch::new(delayed.to_vec(), at(0));
-    desk.store.append_alone(&batch).await.unwrap();
+    desk.store
+        .parts()
+        .outbox
+        .append_alone(&batch)
+        .await
+        .unwrap();
     desk.run(&format!(
         "UPDATE @deliveries SET available_at = available_at + interval '1 min'; {DROP_INDEXES}; {NO_REVISION}"
     ))
@@ -339,7 +344,7 @@ async fn the_exported_migration_sql_upgrades_the_tables_idempotently() {
         }
         desk.run(&step.sql).await;
     }
-    desk.store.verify().await.unwrap();
+    desk.store.parts().backend.verify().await.unwrap();
     assert_eq!(marker(&desk, "revision").await, 5);
     assert_eq!(indexes(&desk).await, (12, 0));
     let new_tables: Vec<&String> = steps.iter().flat_map(|step| &step.new_tables).collect();
@@ -375,7 +380,7 @@ async fn a_worker_runs_on_the_previous_schema_without_write_access_to_the_meta_t
     .await;
     let builder = PostgresStore::with_options(options().username(&role));
     let store = builder.schema(schema).build().unwrap();
-    store.verify().await.unwrap();
+    store.parts().backend.verify().await.unwrap();
     store.setup().await.unwrap();
     store.complete_setup().await.unwrap_err();
     desk.publish("e", None, "h").await;
@@ -387,7 +392,7 @@ async fn a_worker_runs_on_the_previous_schema_without_write_access_to_the_meta_t
         .await;
     store.complete_setup().await.unwrap();
     assert_eq!(marker(&desk, "version").await, 5);
-    store.close().await.unwrap();
+    store.parts().backend.close().await.unwrap();
     desk.run(&format!("DROP OWNED BY {role}; DROP ROLE {role}"))
         .await;
 }

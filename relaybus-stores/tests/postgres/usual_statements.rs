@@ -63,7 +63,7 @@ async fn claimed(store: &PostgresStore, count: u64) -> (Worker, Vec<Completed>) 
         &["h"],
         at(0),
     );
-    store.append_alone(&batch).await.unwrap();
+    store.parts().outbox.append_alone(&batch).await.unwrap();
     let mut worker = Worker::new(store, &["h"], at(1)).await;
     let all = completions(&worker.sweep(&[], 100, at(1)).await.unwrap().runs);
     assert_eq!(all.len() as u64, count);
@@ -293,7 +293,7 @@ async fn only_the_table_owner_creates_the_sql_completion_functions() {
     worker.sweep(&[], 0, at(1)).await.unwrap();
     assert!(completes_by_id(&store, &all[2..]).await);
     worker.close(at(2)).await;
-    store.close().await.unwrap();
+    store.parts().backend.close().await.unwrap();
     desk.run(&format!("DROP OWNED BY {role}; DROP ROLE {role}"))
         .await;
 }

@@ -78,8 +78,8 @@ impl Server {
         let then: Timestamp = now.after(Duration::from_secs(minutes * 60));
         let problems: Vec<DatabaseProblem> = self
             .store
-            .operate()
-            .unwrap()
+            .parts()
+            .admin
             .database_problems(then)
             .await
             .unwrap();
@@ -187,8 +187,8 @@ async fn the_overview_names_the_process_that_locks_an_outbox_table() {
     until(&expected, async || {
         let locks = server
             .store
-            .operate()
-            .unwrap()
+            .parts()
+            .admin
             .held_locks(Timestamp::EPOCH)
             .await
             .unwrap();

@@ -71,7 +71,7 @@ mod fleet {
             }
             let after = self.counts().await;
             fleet.stop().await;
-            publisher.close().await.unwrap();
+            publisher.parts().backend.close().await.unwrap();
             let [statements, _, buffers] =
                 std::array::from_fn(|at| (after[at] - before[at]) / f64::from(events));
             println!(
@@ -98,7 +98,8 @@ mod fleet {
         let local = stores[0].clone();
         let fleet = Fleet::start(stores, 3).await;
         for (way, store) in [("detached", &publisher), ("by a worker", &local)] {
-            let publish = async |batch| drop(store.append_alone(&batch).await.unwrap());
+            let publish =
+                async |batch| drop(store.parts().outbox.append_alone(&batch).await.unwrap());
             fleet.wakes_only_the_owner(way, publish).await;
         }
         let in_ours = async |batch| {
@@ -124,7 +125,7 @@ mod fleet {
             .wakes_only_the_owner("the application's transaction", in_theirs)
             .await;
         fleet.stop().await;
-        publisher.close().await.unwrap();
+        publisher.parts().backend.close().await.unwrap();
     }
 
     #[tokio::test]
@@ -145,14 +146,14 @@ mod fleet {
             );
             // Append only once the count has begun, because a claim from the previous round may still be running.
             let publish = async {
-                silent.append_alone(&events).await.unwrap();
+                silent.parts().outbox.append_alone(&events).await.unwrap();
                 let mut connection = connect().await;
                 connection.execute(AssertSqlSafe(notify)).await.unwrap();
             };
             fleet.handles(40, publish).await;
         }
         fleet.stop().await;
-        silent.close().await.unwrap();
+        silent.parts().backend.close().await.unwrap();
     }
 
     #[tokio::test]
@@ -213,7 +214,7 @@ mod fleet {
             named += usize::from(i64::from(told.process_id()) == i64::from(process));
         }
         assert_eq!(named, 6);
-        store.close().await.unwrap();
+        store.parts().backend.close().await.unwrap();
     }
 
     #[tokio::test]
@@ -309,7 +310,7 @@ mod fleet {
         }
         assert!(per_flush >= 3.0);
         for store in stores {
-            store.close().await.unwrap();
+            store.parts().backend.close().await.unwrap();
         }
     }
 

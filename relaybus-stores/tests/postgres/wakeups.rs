@@ -47,7 +47,7 @@ async fn an_applications_commit_wakes_other_processes() {
     );
     publisher.setup().await.unwrap();
     let (signal, wake) = signal();
-    let guard = worker.watch(wake).await.unwrap();
+    let guard = worker.parts().outbox.watch(wake).await.unwrap();
     let mut connection = connect().await;
     for round in 0..3 {
         let mut tx = connection.begin().await.unwrap();
@@ -62,8 +62,8 @@ async fn an_applications_commit_wakes_other_processes() {
         settle(&signal).await;
     }
     drop(guard);
-    publisher.close().await.unwrap();
-    worker.close().await.unwrap();
+    publisher.parts().backend.close().await.unwrap();
+    worker.parts().backend.close().await.unwrap();
 }
 
 /// A transaction that writes without publishing wakes no worker.
@@ -75,6 +75,8 @@ async fn publishing_in_an_application_transaction_wakes_workers_once() {
     let count = Arc::new(AtomicUsize::new(0));
     let counts = Arc::clone(&count);
     let guard = store
+        .parts()
+        .outbox
         .watch(Arc::new(move || _ = counts.fetch_add(1, Ordering::SeqCst)))
         .await
         .unwrap();
@@ -100,7 +102,7 @@ async fn publishing_in_an_application_transaction_wakes_workers_once() {
         );
     }
     drop(guard);
-    store.close().await.unwrap();
+    store.parts().backend.close().await.unwrap();
 }
 
 #[tokio::test]
@@ -112,7 +114,7 @@ async fn a_lost_listening_connection_is_replaced_and_the_worker_is_woken() {
     );
     publisher.setup().await.unwrap();
     let (signal, wake) = signal();
-    let guard = worker.watch(wake).await.unwrap();
+    let guard = worker.parts().outbox.watch(wake).await.unwrap();
     let channel = format!("%{}.relaybus_deliveries%", schema.name);
     let kill = "SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE query LIKE 'LISTEN%' AND query LIKE $1";
     let killed = sqlx::query(kill)
@@ -125,13 +127,15 @@ async fn a_lost_listening_connection_is_replaced_and_the_worker_is_woken() {
     woken(&signal).await;
     settle(&signal).await;
     publisher
+        .parts()
+        .outbox
         .append_alone(&named(&["e"], None, at(0)))
         .await
         .unwrap();
     woken(&signal).await;
     drop(guard);
-    publisher.close().await.unwrap();
-    worker.close().await.unwrap();
+    publisher.parts().backend.close().await.unwrap();
+    worker.parts().backend.close().await.unwrap();
 }
 
 #[tokio::test]
@@ -140,13 +144,18 @@ async fn a_store_in_poll_mode_sends_no_notifications() {
     let publisher = schema.builder().wake_up(WakeUpMode::Poll).build().unwrap();
     let worker = schema.builder().build().unwrap();
     publisher.setup().await.unwrap();
-    assert!(!publisher.capabilities().reports_commits && worker.capabilities().reports_commits);
+    assert!(
+        !publisher.parts().backend.capabilities().reports_commits
+            && worker.parts().backend.capabilities().reports_commits
+    );
     let ((others, wake_others), (own, wake_own)) = (signal(), signal());
     let guards = (
-        worker.watch(wake_others).await.unwrap(),
-        publisher.watch(wake_own).await.unwrap(),
+        worker.parts().outbox.watch(wake_others).await.unwrap(),
+        publisher.parts().outbox.watch(wake_own).await.unwrap(),
     );
     publisher
+        .parts()
+        .outbox
         .append_alone(&named(&["e"], None, at(0)))
         .await
         .unwrap();
@@ -158,8 +167,8 @@ async fn a_store_in_poll_mode_sends_no_notifications() {
         "nothing is sent"
     );
     drop(guards);
-    publisher.close().await.unwrap();
-    worker.close().await.unwrap();
+    publisher.parts().backend.close().await.unwrap();
+    worker.parts().backend.close().await.unwrap();
 }
 
 /// A burst of publishes sends only a few notifications, each of bounded size.
@@ -178,6 +187,8 @@ async fn notifications_are_coalesced() {
     let started = tokio::time::Instant::now();
     for n in 0..300 {
         publisher
+            .parts()
+            .outbox
             .append_alone(&named(&[&format!("e{n}")], None, at(0)))
             .await
             .unwrap();
@@ -195,7 +206,7 @@ async fn notifications_are_coalesced() {
         heard >= 1 && heard <= most,
         "{heard} notifications, at most {most} fit into the time"
     );
-    publisher.close().await.unwrap();
+    publisher.parts().backend.close().await.unwrap();
 }
 
 /// When two application transactions publish at the same time, only one sends a notification. The other must wake the
@@ -209,7 +220,7 @@ async fn each_of_two_concurrent_transactions_wakes_other_processes() {
     );
     publisher.setup().await.unwrap();
     let (signal, wake) = signal();
-    let guard = worker.watch(wake).await.unwrap();
+    let guard = worker.parts().outbox.watch(wake).await.unwrap();
     let (mut first, mut second) = (connect().await, connect().await);
     for (round, hold) in [50, 400, 900].into_iter().enumerate() {
         let (mut one, mut other) = (first.begin().await.unwrap(), second.begin().await.unwrap());
@@ -232,8 +243,8 @@ async fn each_of_two_concurrent_transactions_wakes_other_processes() {
         woken(&signal).await;
     }
     drop(guard);
-    publisher.close().await.unwrap();
-    worker.close().await.unwrap();
+    publisher.parts().backend.close().await.unwrap();
+    worker.parts().backend.close().await.unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -263,6 +274,6 @@ async fn two_phase_commit_works_when_notifications_are_disabled() {
             .unwrap();
         let prepared = connection.execute("PREPARE TRANSACTION 'one'").await;
         assert_eq!(prepared.is_ok(), can_prepare, "{prepared:?}");
-        store.close().await.unwrap();
+        store.parts().backend.close().await.unwrap();
     }
 }

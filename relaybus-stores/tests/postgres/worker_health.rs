@@ -222,7 +222,7 @@ async fn an_unrelated_lock_is_not_blamed_for_full_slots() {
     bus.start().await.unwrap();
     publish(&bus, 20).await;
     let admin = bus.admin();
-    let store = bus.store().operate().unwrap();
+    let store = &*bus.store().parts().admin;
     until(
         "a worker with full slots has no problem beside the lock",
         async || {

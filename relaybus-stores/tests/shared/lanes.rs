@@ -304,7 +304,12 @@ pub(crate) async fn a_busy_worker_keeps_its_lanes_until_another_has_a_free_slot(
         workers.push(Worker::open(&store, &["h"], at(0)).await);
     }
     let drafts = (0..60).map(|number| event(&format!("e-{number}")));
-    store.append_alone(&batch(drafts, at(0))).await.unwrap();
+    store
+        .parts()
+        .outbox
+        .append_alone(&batch(drafts, at(0)))
+        .await
+        .unwrap();
     let (long, short) = (Some(Duration::from_secs(600)), Some(Duration::ZERO));
     sweep(&mut workers, [None; 3]).await;
     let shares: Vec<BTreeSet<String>> = claimable(&mut workers).await;

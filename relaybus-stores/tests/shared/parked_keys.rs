@@ -93,7 +93,7 @@ pub(crate) async fn an_unreadable_event_parks_its_key<S: EventStore>(
     let run = worker.claim_run(10, &["k1"], at(1)).await;
     worker.complete(&run[0], at(1)).await;
     assert!(worker.claim_runs(10, 10, at(2)).await.is_empty());
-    let admin = store.operate().unwrap();
+    let admin = &*store.parts().admin;
     let parked = admin.parked(&handler("h"), None, 10).await.unwrap().items;
     assert_eq!(parked.len(), 1);
     assert_eq!(parked[0].id.to_string(), "h#k2");
@@ -101,7 +101,7 @@ pub(crate) async fn an_unreadable_event_parks_its_key<S: EventStore>(
         plan: "0".repeat(32),
         steps_before: 0,
         body: "{}".to_owned(),
-        change: Change::Discard(parked),
+        changes: vec![(Change::Discard(parked), at(3))],
         is_last: true,
         now: at(3),
     };

@@ -40,10 +40,10 @@ pub(crate) async fn a_page_costs_at_most<S: EventStore>(
         let id = |n: usize| DeliveryId::new(handler(name), EventId::new(format!("e{n}")).unwrap());
         let ids: Vec<DeliveryId> = (0..PAGE + 3).chain([0]).map(id).collect();
         let before: u64 = sent();
-        assert_eq!(store.requeue(&ids, at(3)).await.unwrap(), expected);
+        assert_eq!(store.parts().requeue(&ids, at(3)).await.unwrap(), expected);
         let cost: u64 = sent() - before;
         println!("a page of `{name}` cost {cost} statements");
         assert!((1..=limit).contains(&cost), "{cost} statements");
     }
-    assert_eq!(store.statistics(at(3)).await.unwrap().dead, 0);
+    assert_eq!(store.parts().statistics(at(3)).await.unwrap().dead, 0);
 }

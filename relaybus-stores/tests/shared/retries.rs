@@ -80,7 +80,7 @@ async fn run(factory: &impl StoreFactory, fails: [bool; 2]) -> (Arc<Record>, u64
         buses.push(builder.build().unwrap());
         buses[number].start().await.unwrap();
         until("the worker has a session", async || {
-            let admin = buses[0].store().operate().unwrap();
+            let admin = &*buses[0].store().parts().admin;
             admin
                 .sessions(Timestamp::EPOCH, Timestamp::EPOCH)
                 .await

@@ -18,6 +18,8 @@ pub async fn fill(store: &impl EventStore) {
             draft
         });
         store
+            .parts()
+            .outbox
             .append_alone(&batch(drafts, at(second)))
             .await
             .unwrap();

@@ -42,6 +42,8 @@ pub(crate) fn firing() -> TransactionOptions {
 
 pub(crate) async fn all(store: &impl EventStore) -> Vec<StoredTimer> {
     store
+        .parts()
+        .outbox
         .list_timers(&TimerQuery::new(Timestamp::MAX, 100))
         .await
         .unwrap()
@@ -71,18 +73,26 @@ pub(crate) async fn an_event_with_an_old_uuid_v7_is_treated_like_any_other<S: Ev
     .await;
     let ids: [EventId; 2] = [&old, &older].map(|id| EventId::new(id).unwrap());
     for id in &ids {
-        let located = store.operate().unwrap().locate(id).await.unwrap();
+        let located = store.parts().admin.locate(id).await.unwrap();
         assert_eq!(located.unwrap().deliveries.len(), 1);
     }
     assert_eq!(sorted_ids(&worker.drain(at(500)).await), [&older, &old]);
     let purge = async |before: i64| {
         let mut request = PurgeRequest::new(100);
         request.completed_before = Some(at(before));
-        store.purge(&request).await.unwrap().events
+        store
+            .parts()
+            .retention
+            .purge(&request)
+            .await
+            .unwrap()
+            .events
     };
     assert_eq!(purge(-86_400).await, 0, "retention starts at the firing");
     assert_eq!(
         store
+            .parts()
+            .retention
             .erase_payloads(&EraseRequest::new(&ids))
             .await
             .unwrap(),

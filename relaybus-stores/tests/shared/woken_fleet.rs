@@ -4,7 +4,9 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::SeqCst};
 use std::time::Duration;
 
 use relaybus::clock::Timestamp;
-use relaybus::store::{AppendBatch, EventStore, Turn, TurnRequest, forward_store};
+use relaybus::store::{
+    AppendBatch, EventStore, Intercepted, Interceptor, Outbox, StoreSession, Turn, TurnRequest,
+};
 use relaybus::{DispatcherOptions, Handler, RelayBus, Result};
 use relaybus_servers::wait::Wait;
 use relaybus_testing::store_suite::kit::{Draft, at, batch, event};
@@ -28,8 +30,9 @@ pub fn next_event() -> Draft {
 }
 
 /// A store wrapper that counts dispatch cycles and lets the test trigger a sweep.
-pub struct Steered<S> {
-    inner: S,
+pub type Steered<S> = Intercepted<S, Steering>;
+
+pub struct Steering {
     sweeps: AtomicBool,
     /// If set, the next requested sweep claims no deliveries.
     is_blind: AtomicBool,
@@ -40,15 +43,11 @@ pub struct Steered<S> {
     completed: AtomicUsize,
 }
 
-impl<S: EventStore> EventStore for Steered<S> {
-    type Family = S::Family;
-    type Transaction = S::Transaction;
-    type Session = S::Session;
-
-    async fn turn<'a>(
-        &'a self,
-        session: &'a mut S::Session,
-        request: &'a TurnRequest<'a>,
+impl Interceptor for Steering {
+    async fn turn(
+        &self,
+        session: &mut dyn StoreSession,
+        request: &TurnRequest<'_>,
     ) -> Result<Turn> {
         let mut request = request.clone();
         self.is_resting.store(false, SeqCst);
@@ -60,7 +59,7 @@ impl<S: EventStore> EventStore for Steered<S> {
             self.claims.fetch_add(1, SeqCst);
             self.widest.fetch_max(claim.handlers.len(), SeqCst);
         }
-        let mut turn = self.inner.turn(session, &request).await?;
+        let mut turn = session.turn(&request).await?;
         // Drop the store's request for a later sweep, which would distort the counts.
         turn.look_again.take_if(|wait| !wait.is_zero());
         self.completed.fetch_add(turn.completed.len(), SeqCst);
@@ -69,11 +68,9 @@ impl<S: EventStore> EventStore for Steered<S> {
     }
 
     /// Avoids the bus's periodic queries for the server's time, which would distort the cost per event.
-    async fn server_time(&self) -> Result<Option<Timestamp>> {
+    async fn server_time(&self, _: &dyn Outbox) -> relaybus::Result<Option<Timestamp>> {
         Ok(None)
     }
-
-    forward_store!(inner, except turn, server_time);
 }
 
 pub struct Fleet<S: EventStore> {
@@ -100,15 +97,17 @@ impl<S: EventStore> Fleet<S> {
     }
 
     pub async fn join(&mut self, inner: S) {
-        let store = Steered {
+        let store = Steered::new(
             inner,
-            sweeps: false.into(),
-            is_blind: false.into(),
-            is_resting: false.into(),
-            claims: 0.into(),
-            widest: 0.into(),
-            completed: 0.into(),
-        };
+            Steering {
+                sweeps: false.into(),
+                is_blind: false.into(),
+                is_resting: false.into(),
+                claims: 0.into(),
+                widest: 0.into(),
+                completed: 0.into(),
+            },
+        );
         let options = DispatcherOptions::default().poll_interval("1h").lease("6h");
         let builder = RelayBus::builder(store)
             .durable_subscriptions(false)
@@ -154,8 +153,10 @@ impl<S: EventStore> Fleet<S> {
     pub async fn trickle(&self, publisher: &S, events: usize) {
         for _ in 0..events {
             let batch = due_now([next_event().fresh()]);
-            self.handles(1, async { publisher.append_alone(&batch).await.unwrap() })
-                .await;
+            self.handles(1, async {
+                publisher.parts().outbox.append_alone(&batch).await.unwrap()
+            })
+            .await;
         }
     }
 
@@ -197,7 +198,9 @@ pub async fn a_worker_claims_from_newly_acquired_lanes_without_a_poll<S: EventSt
     fleet.sweep(1).await;
     fleet.sweep(0).await;
     let events = due_now((0..64).map(|_| next_event()));
-    fleet.handles(1, publisher.append_alone(&events)).await;
+    fleet
+        .handles(1, publisher.parts().outbox.append_alone(&events))
+        .await;
     fleet.buses[1].store().is_blind.store(true, SeqCst);
     fleet.sweep(1).await;
     until("all events", || fleet.completed() == 64).await;

@@ -84,7 +84,7 @@ impl Crowd {
     }
 
     fn admin(&self) -> &dyn AdminStore {
-        self.fixture.store.operate().unwrap()
+        &*self.fixture.store.parts().admin
     }
 
     /// Returns the number of the event in the middle of the given eighth of the deliveries.
@@ -218,7 +218,7 @@ impl Crowd {
             ("discard", Change::Discard(vec![amid(7).await])),
             ("run now", Change::RunNow(amid(1).await.into())),
             ("give up", Change::GiveUp(amid(5).await.into(), "no".into())),
-            ("deliver", Change::Deliver(late)),
+            ("deliver", Change::deliver(late)),
         ] {
             assert_eq!(self.within(A_PAGE, what, act(store, change)).await, 1);
         }
@@ -290,7 +290,14 @@ async fn purge(crowd: &Crowd, before: Timestamp) -> (u64, u64) {
     request.completed_before = Some(before);
     let (mut events, mut calls, mut more): (u64, u64, bool) = (0, 0, true);
     while more {
-        let purged = crowd.fixture.store.purge(&request).await.unwrap();
+        let purged = crowd
+            .fixture
+            .store
+            .parts()
+            .retention
+            .purge(&request)
+            .await
+            .unwrap();
         (events, calls, more) = (events + purged.events, calls + 1, purged.more);
     }
     (events, calls)
@@ -306,6 +313,8 @@ async fn erasing_and_purging_find_every_kind_of_delivery() {
     let ids: Vec<EventId> = (0..800).map(fresh_id).collect();
     assert_eq!(
         store
+            .parts()
+            .retention
             .erase_payloads(&EraseRequest::new(&ids))
             .await
             .unwrap(),

@@ -165,7 +165,7 @@ async fn a_corrupted_row_is_dead_lettered_and_other_deliveries_continue() {
     let mut sorted = done.clone();
     sorted.sort();
     assert_eq!(sorted, right);
-    let statistics = fixture.store.statistics(at(1)).await.unwrap();
+    let statistics = fixture.store.parts().statistics(at(1)).await.unwrap();
     assert_eq!(
         (statistics.dead, statistics.pending, statistics.processing),
         (2, 0, 0)
@@ -183,7 +183,13 @@ async fn a_corrupted_row_is_dead_lettered_and_other_deliveries_continue() {
         .await
         .unwrap();
     let query = DeliveryQuery::all().status(DeliveryStatus::Dead);
-    let page = fixture.store.list_deliveries(&query, at(1)).await.unwrap();
+    let page = fixture
+        .store
+        .parts()
+        .admin
+        .list_deliveries(&query, at(1))
+        .await
+        .unwrap();
     let dead = &page.deliveries[0];
     assert!(
         dead.last_error

@@ -25,7 +25,7 @@ async fn the_delivery_of_a_deleted_event_becomes_a_dead_letter_and_frees_its_key
         error: "{}".to_owned(),
     };
     let retry = [Settlement::new(claimed(&turn.runs)[0].lease.clone(), retry)];
-    let settled = fixture.store.settle(&mut worker.session, &retry, at(0));
+    let settled = worker.session.settle(&retry, at(0));
     settled.await.unwrap();
 
     // These are a head that is being retried, a follower, and a delivery without a key.
@@ -33,7 +33,13 @@ async fn the_delivery_of_a_deleted_event_becomes_a_dead_letter_and_frees_its_key
     let handled = worker.drain(10, at(2)).await;
     assert_eq!(handled, [2, 5].map(|number| fresh_id(number).to_string()));
     let query = DeliveryQuery::all().status(DeliveryStatus::Dead);
-    let dead = fixture.store.list_deliveries(&query, at(2)).await.unwrap();
+    let dead = fixture
+        .store
+        .parts()
+        .admin
+        .list_deliveries(&query, at(2))
+        .await
+        .unwrap();
     assert_eq!(dead.deliveries.len(), 3);
     for letter in dead.deliveries {
         assert!(letter.last_error.unwrap().contains("was deleted"));
@@ -75,7 +81,7 @@ async fn a_restart_frees_the_deliveries_of_a_deleted_session() {
 
     // The first restart ends before its first sweep.
     let brief = Worker::new(&fixture.peer().await, at(1)).await;
-    let closed = brief.store.close_session(brief.session, at(1)).await;
+    let closed = brief.session.close(at(1)).await;
     closed.unwrap();
     let mut worker = Worker::new(&fixture.store, at(2)).await;
     worker.sweep(0, at(2)).await.unwrap();
@@ -92,7 +98,7 @@ async fn a_restart_after_a_graceful_shutdown_does_not_look_for_such_deliveries()
         worker.sweep(0, at(0)).await.unwrap();
         let after = fixture.store.calls();
         costs.push((after.reads - before.reads, after.writes - before.writes));
-        let closed = fixture.store.close_session(worker.session, at(0)).await;
+        let closed = worker.session.close(at(0)).await;
         closed.unwrap();
     }
     assert_eq!(costs[0], costs[1]);

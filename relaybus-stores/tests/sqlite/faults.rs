@@ -75,7 +75,7 @@ async fn dropped_calls_leave_no_transaction_open() {
     for polls in 0..40 {
         number += 10;
         let batch = fresh(number, 3, |n| Some(format!("k{}", n % 3)), at(0));
-        ended += usize::from(drop_after(polls, store.append_alone(&batch)).await);
+        ended += usize::from(drop_after(polls, store.parts().outbox.append_alone(&batch)).await);
         ended += usize::from(drop_after(polls, worker.turn(&[], 5, at(0))).await);
         let options = TransactionOptions::default();
         ended += usize::from(drop_after(polls, store.begin(&options)).await);
@@ -151,7 +151,16 @@ async fn a_cancelled_append_is_atomic_in_the_callers_transaction() {
     }
     connection.close().await.unwrap();
     assert_complete(&fixture).await;
-    assert!(fixture.store.statistics(at(0)).await.unwrap().pending >= 20);
+    assert!(
+        fixture
+            .store
+            .parts()
+            .statistics(at(0))
+            .await
+            .unwrap()
+            .pending
+            >= 20
+    );
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -172,7 +181,7 @@ async fn claims_of_a_cancelled_dispatch_cycle_are_released_by_the_next_cycle() {
     }
     // Some cycles finished before they could be cancelled. Their deliveries stay claimed, although the test discarded
     // them.
-    let statistics = fixture.store.statistics(at(0)).await.unwrap();
+    let statistics = fixture.store.parts().statistics(at(0)).await.unwrap();
     assert_eq!(statistics.pending, 0);
     assert!(handed_out > 0);
     let mut reader = fixture.store.reader().await.unwrap();
@@ -237,7 +246,7 @@ async fn a_full_disk_gives_a_retryable_error_and_loses_no_acknowledged_event() {
     let store = small_store(folder.path(), 60).await;
     let mut stored = 0;
     let error = loop {
-        match store.append_alone(&large(stored + 1)).await {
+        match store.parts().outbox.append_alone(&large(stored + 1)).await {
             Ok(_) => stored += 1,
             Err(error) => break error,
         }
@@ -266,6 +275,8 @@ async fn a_full_disk_rolls_back_the_whole_transaction() {
     let folder = tempfile::tempdir().unwrap();
     let store = small_store(folder.path(), 60).await;
     store
+        .parts()
+        .outbox
         .append_alone(&fresh(1, 1, |_| None, at(0)))
         .await
         .unwrap();
@@ -307,7 +318,7 @@ async fn a_full_disk_rolls_back_the_whole_transaction() {
             .await
             .unwrap();
     assert_eq!(effects, 0);
-    let kept = store.inspect(&lease).await.unwrap();
+    let kept = store.parts().outbox.inspect(&lease).await.unwrap();
     assert_eq!(kept, relaybus::store::LeaseState::Held);
     // The store does not reuse the connections that had the error, so the next transaction succeeds immediately.
     let mut transaction = store.begin(&options).await.unwrap();
@@ -342,7 +353,7 @@ async fn the_store_survives_a_full_file_system() {
     store.setup().await.unwrap();
     let mut stored = 0;
     let error = loop {
-        match store.append_alone(&large(stored + 1)).await {
+        match store.parts().outbox.append_alone(&large(stored + 1)).await {
             Ok(_) => stored += 1,
             Err(error) => break error,
         }
@@ -351,9 +362,9 @@ async fn the_store_survives_a_full_file_system() {
         error.to_string().contains("full") || error.to_string().contains("disk I/O error"),
         "{error}"
     );
-    let statistics = store.statistics(at(0)).await.unwrap();
+    let statistics = store.parts().statistics(at(0)).await.unwrap();
     assert_eq!(statistics.pending, stored);
-    store.close().await.unwrap();
+    store.parts().backend.close().await.unwrap();
     drop(store);
     if mounted {
         // Unmount lazily, because the lock file and the last connection may close a moment later.
@@ -378,15 +389,8 @@ async fn recording_a_failure_again_after_a_cancelled_call_counts_one_attempt() {
         };
         let settlements = [Settlement::new(delivery.lease.clone(), verdict)];
         let store = worker.store.clone();
-        drop_after(
-            polls,
-            store.settle(&mut worker.session, &settlements, at(0)),
-        )
-        .await;
-        let again = store
-            .settle(&mut worker.session, &settlements, at(0))
-            .await
-            .unwrap();
+        drop_after(polls, worker.session.settle(&settlements, at(0))).await;
+        let again = worker.session.settle(&settlements, at(0)).await.unwrap();
         assert!(
             matches!(again[..], [Settled::Applied | Settled::Lost]),
             "{again:?}"

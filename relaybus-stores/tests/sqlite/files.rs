@@ -162,6 +162,8 @@ async fn a_missing_or_altered_table_index_or_trigger_is_rejected() {
         let error = SqliteStore::open(&path)
             .await
             .unwrap()
+            .parts()
+            .backend
             .verify()
             .await
             .expect_err(name)
@@ -178,6 +180,8 @@ async fn a_missing_or_altered_table_index_or_trigger_is_rejected() {
     SqliteStore::open(&path)
         .await
         .unwrap()
+        .parts()
+        .backend
         .verify()
         .await
         .unwrap();
@@ -240,10 +244,21 @@ async fn a_symbolic_link_opens_the_same_store() {
     let other = SqliteStore::open(&link).await.unwrap();
     assert_eq!(other.path(), fixture.store.path());
     other
+        .parts()
+        .outbox
         .append_alone(&fresh(1, 3, |_| None, at(0)))
         .await
         .unwrap();
-    assert_eq!(fixture.store.statistics(at(0)).await.unwrap().pending, 3);
+    assert_eq!(
+        fixture
+            .store
+            .parts()
+            .statistics(at(0))
+            .await
+            .unwrap()
+            .pending,
+        3
+    );
 }
 
 #[tokio::test]
@@ -286,10 +301,12 @@ async fn setup_keeps_the_application_id_of_an_existing_database() {
     let store = SqliteStore::open(&path).await.unwrap();
     store.setup().await.unwrap();
     store
+        .parts()
+        .outbox
         .append_alone(&fresh(1, 1, |_| None, at(0)))
         .await
         .unwrap();
-    store.close().await.unwrap();
+    store.parts().backend.close().await.unwrap();
     let mut connection = raw(&path).await;
     let id: i64 = sqlx::query_scalar("PRAGMA application_id")
         .fetch_one(&mut connection)
@@ -321,11 +338,22 @@ async fn stores_with_different_table_prefixes_can_share_a_file() {
         .unwrap();
     second.setup().await.unwrap();
     second
+        .parts()
+        .outbox
         .append_alone(&fresh(1, 2, |_| None, at(0)))
         .await
         .unwrap();
-    assert_eq!(fixture.store.statistics(at(0)).await.unwrap().pending, 0);
-    assert_eq!(second.statistics(at(0)).await.unwrap().pending, 2);
+    assert_eq!(
+        fixture
+            .store
+            .parts()
+            .statistics(at(0))
+            .await
+            .unwrap()
+            .pending,
+        0
+    );
+    assert_eq!(second.parts().statistics(at(0)).await.unwrap().pending, 2);
 }
 
 #[tokio::test]
@@ -333,16 +361,30 @@ async fn errors_before_setup_say_to_call_setup() {
     let folder = tempfile::tempdir().unwrap();
     let path = folder.path().join("bus.db");
     let store = SqliteStore::open(&path).await.unwrap();
-    let missing = store.verify().await.expect_err("no file").to_string();
+    let missing = store
+        .parts()
+        .backend
+        .verify()
+        .await
+        .expect_err("no file")
+        .to_string();
     assert!(
         missing.contains("does not exist") && missing.contains("`setup`"),
         "{missing}"
     );
     assert!(!path.exists(), "verify creates nothing");
     make_foreign(&path, 0).await;
-    let empty = store.verify().await.expect_err("no tables").to_string();
+    let empty = store
+        .parts()
+        .backend
+        .verify()
+        .await
+        .expect_err("no tables")
+        .to_string();
     assert!(empty.contains("call `setup`"), "{empty}");
     let append = store
+        .parts()
+        .outbox
         .append_alone(&fresh(1, 1, |_| None, at(0)))
         .await
         .expect_err("no tables")
@@ -354,7 +396,7 @@ async fn errors_before_setup_say_to_call_setup() {
 async fn a_truncated_or_damaged_file_is_reported_as_damaged() {
     let fixture = Fixture::new().await;
     fixture.append(fresh(1, 500, |_| None, at(0))).await;
-    fixture.store.close().await.unwrap();
+    fixture.store.parts().backend.close().await.unwrap();
     let whole = std::fs::read(fixture.store.path()).unwrap();
     let damaged = fixture.folder.path().join("damaged.db");
     let truncated = fixture.folder.path().join("truncated.db");
@@ -369,9 +411,11 @@ async fn a_truncated_or_damaged_file_is_reported_as_damaged() {
             let store = SqliteStore::open(&path).await?;
             store.setup().await?;
             store
+                .parts()
+                .outbox
                 .append_alone(&fresh(1_000, 100, |_| None, at(0)))
                 .await?;
-            store.statistics(at(0)).await
+            store.parts().statistics(at(0)).await
         };
         let error = answer.await.expect_err("a damaged file is noticed");
         let (message, path) = (error.to_string(), dunce::canonicalize(path).unwrap());
@@ -388,6 +432,8 @@ async fn opening_a_session_before_setup_fails_with_instructions() {
     let store = crate::kit::open(&folder.path().join("bus.db")).await;
     let request = SessionRequest::new("worker", vec![handler("h")], LEASE, at(0));
     let error = store
+        .parts()
+        .outbox
         .open_session(&request)
         .await
         .expect_err("there is no file yet");
@@ -422,6 +468,8 @@ async fn a_process_that_only_publishes_notices_a_deleted_file_too() {
     let fixture = Fixture::new().await;
     fixture
         .store
+        .parts()
+        .outbox
         .append_alone(&fresh(1, 1, |_| None, at(0)))
         .await
         .unwrap();
@@ -429,6 +477,8 @@ async fn a_process_that_only_publishes_notices_a_deleted_file_too() {
     let answers = [
         fixture
             .store
+            .parts()
+            .outbox
             .append_alone(&fresh(2, 1, |_| None, at(0)))
             .await
             .err(),
@@ -437,7 +487,7 @@ async fn a_process_that_only_publishes_notices_a_deleted_file_too() {
             .begin(&TransactionOptions::default())
             .await
             .err(),
-        fixture.store.statistics(at(0)).await.err(),
+        fixture.store.parts().statistics(at(0)).await.err(),
     ];
     for error in answers {
         let error = error.expect("the file is gone").to_string();
@@ -480,6 +530,8 @@ async fn every_writing_connection_uses_the_configured_durability() {
             .unwrap();
         store.setup().await.unwrap();
         store
+            .parts()
+            .outbox
             .append_alone(&fresh(1, 1, |_| None, at(0)))
             .await
             .unwrap();
@@ -524,6 +576,8 @@ async fn a_sweep_truncates_a_wal_that_grew_during_a_long_read() {
         .unwrap();
     for n in 0..8 {
         store
+            .parts()
+            .outbox
             .append_alone(&fresh(1 + n * 100, 100, |_| None, at(0)))
             .await
             .unwrap();
@@ -543,7 +597,7 @@ async fn a_sweep_truncates_a_wal_that_grew_during_a_long_read() {
     worker.sweep(1, at(1)).await.unwrap();
     // The log contains only what the sweep wrote after truncating it.
     assert!(log() < limit, "{}", log());
-    assert_eq!(store.statistics(at(1)).await.unwrap().pending, 798);
+    assert_eq!(store.parts().statistics(at(1)).await.unwrap().pending, 798);
 }
 
 #[tokio::test]
@@ -594,10 +648,12 @@ async fn special_characters_in_file_names_are_taken_literally() {
         let store = SqliteStore::open(folder.path().join(name)).await.unwrap();
         store.setup().await.unwrap();
         store
+            .parts()
+            .outbox
             .append_alone(&fresh(1, 1, |_| None, at(0)))
             .await
             .unwrap();
         assert!(folder.path().join(name).exists(), "{name}");
-        store.close().await.unwrap();
+        store.parts().backend.close().await.unwrap();
     }
 }

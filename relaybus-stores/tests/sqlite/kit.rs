@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use relaybus::store::operate::{Change, DeadRange, Delivery, Step};
 use relaybus::store::{
     AppendBatch, Appended, ClaimRequest, Claimed, Completed, HandlerSlots, NewEvent, Run, RunPart,
-    SessionRequest, Turn, TurnRequest,
+    SessionRequest, StoreSession, Turn, TurnRequest,
 };
 use relaybus::{
     Envelope, Result,
@@ -16,7 +16,7 @@ use relaybus::{
     store::EventStore,
 };
 use relaybus_stores::SqliteStore;
-use relaybus_stores::sqlite::{Durability, SqliteSession};
+use relaybus_stores::sqlite::Durability;
 use tempfile::TempDir;
 
 pub(crate) use relaybus_testing::store_suite::kit::{LEASE, handler};
@@ -86,7 +86,12 @@ impl Fixture {
     }
 
     pub(crate) async fn append(&self, batch: AppendBatch) -> Appended {
-        self.store.append_alone(&batch).await.unwrap()
+        self.store
+            .parts()
+            .outbox
+            .append_alone(&batch)
+            .await
+            .unwrap()
     }
 }
 
@@ -120,14 +125,14 @@ pub(crate) fn raise_open_file_limit() {
 /// cycle, so tests can count the cost of one cycle.
 pub(crate) struct Worker {
     pub(crate) store: SqliteStore,
-    pub(crate) session: SqliteSession,
+    pub(crate) session: Box<dyn StoreSession>,
     slots: Vec<HandlerSlots>,
 }
 
 impl Worker {
     pub(crate) async fn new(store: &SqliteStore, now: Timestamp) -> Self {
         let request = SessionRequest::new("worker", vec![handler("h")], LEASE, now);
-        let session = store.open_session(&request).await.unwrap();
+        let session = store.parts().outbox.open_session(&request).await.unwrap();
         Self {
             store: store.clone(),
             session,
@@ -145,13 +150,13 @@ impl Worker {
         if limit > 0 {
             request = request.claiming(ClaimRequest::new(&self.slots, limit, 20));
         }
-        self.store.turn(&mut self.session, &request).await
+        self.session.turn(&request).await
     }
 
     pub(crate) async fn sweep(&mut self, limit: usize, now: Timestamp) -> Result<Turn> {
         let mut request = TurnRequest::new(now).claiming(ClaimRequest::new(&self.slots, limit, 20));
         request.sweep = true;
-        self.store.turn(&mut self.session, &request).await
+        self.session.turn(&request).await
     }
 
     /// Claims and completes deliveries until nothing is due. Returns the event ids in the order of their claims.
@@ -201,7 +206,7 @@ pub(crate) fn step(change: Change) -> Step {
         plan: format!("{:032x}", PLANS.fetch_add(1, Ordering::Relaxed)),
         steps_before: 0,
         body: "{}".to_owned(),
-        change,
+        changes: vec![(change, at(0))],
         is_last: true,
         now: at(0),
     }
@@ -210,12 +215,12 @@ pub(crate) fn step(change: Change) -> Step {
 /// Applies `change` as an admin action, and returns the number of affected rows.
 pub(crate) async fn act(store: &SqliteStore, change: Change) -> u64 {
     let step = step(change);
-    store.operate().unwrap().step(&step).await.unwrap().count
+    store.parts().admin.step(&step).await.unwrap().count
 }
 
 /// Returns the event's only remaining delivery.
 pub(crate) async fn delivery_of(store: &SqliteStore, number: u64) -> Delivery {
-    let located = store.operate().unwrap().locate(&fresh_id(number)).await;
+    let located = store.parts().admin.locate(&fresh_id(number)).await;
     let mut deliveries = located.unwrap().unwrap().deliveries;
     assert_eq!(deliveries.len(), 1, "of event {number}");
     deliveries.remove(0)

@@ -163,9 +163,9 @@ async fn a_read_only_connection_can_make_a_backup() {
         .unwrap_err();
     assert!(error.to_string().contains("readonly"), "{error}");
     let copy = crate::kit::open(&backup).await;
-    assert_eq!(copy.statistics(at(0)).await.unwrap().pending, 3);
+    assert_eq!(copy.parts().statistics(at(0)).await.unwrap().pending, 3);
     drop(reader);
-    fixture.store.close().await.unwrap();
+    fixture.store.parts().backend.close().await.unwrap();
     let log = fixture.folder.path().join("bus.db-wal");
     assert!(!log.exists(), "closing did not copy the log into the file");
 }
@@ -224,7 +224,7 @@ async fn closing_the_store_waits_for_an_open_transaction() {
     let fixture = Fixture::new().await;
     let transaction = begin(&fixture.store).await;
     let [_, pool] = fixture.store.operators_pools();
-    let (closed, committed) = tokio::join!(fixture.store.close(), async {
+    let (closed, committed) = tokio::join!(fixture.store.parts().backend.close(), async {
         pool.close_event().await;
         transaction.commit().await
     });

@@ -96,7 +96,7 @@ async fn handle(bus: &RelayBus<SqliteStore>) -> u64 {
     let expected = columns(&mut options.connect().await.unwrap()).await;
     let expected = expected.unwrap();
     bus.publish_detached(Changed { expected }).await.unwrap();
-    let counts = async || bus.store().statistics(at(0)).await.unwrap();
+    let counts = async || bus.store().parts().statistics(at(0)).await.unwrap();
     until("the end of the deliveries", async || {
         let counts = counts().await;
         counts.pending + counts.processing == 0

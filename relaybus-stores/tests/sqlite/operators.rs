@@ -85,7 +85,7 @@ async fn a_session_ended_by_an_operator_is_taken_over_even_if_the_worker_is_aliv
     let living = ["worker ".to_owned()];
     let mut sweep = TurnRequest::new(at(0));
     (sweep.sweep, sweep.living) = (true, &living);
-    store.turn(&mut sibling.session, &sweep).await.unwrap();
+    sibling.session.turn(&sweep).await.unwrap();
     assert_eq!(
         act(store, Change::GiveUp(read.into(), "no".into())).await,
         0
@@ -101,11 +101,11 @@ async fn an_admin_action_changes_nothing_if_writing_the_audit_log_fails() {
     let fail = "CREATE TRIGGER fail BEFORE UPDATE ON relaybus_actions BEGIN SELECT RAISE(ABORT, 'no'); END";
     execute(fixture.store.path(), fail.to_owned()).await;
     let before = delivery_of(&fixture.store, 1).await;
-    let admin = fixture.store.operate().unwrap();
+    let admin = &*fixture.store.parts().admin;
     let step = step(Change::GiveUp(before.clone().into(), "no".into()));
     admin.step(&step).await.unwrap_err();
     // `verify` needs the write lock, so it waits until the failed transaction has ended.
-    fixture.store.verify().await.unwrap();
+    fixture.store.parts().backend.verify().await.unwrap();
     assert_eq!(delivery_of(&fixture.store, 1).await, before);
     assert_eq!(admin.records(None, 1).await.unwrap(), []);
 }
@@ -173,9 +173,9 @@ async fn an_event_is_delivered_or_purged_and_never_both() {
         let late = DeliveryId::new(handler("late"), fresh_id(number));
         let (_, delivered) = tokio::join!(
             act(&fixture.store, purge()),
-            act(&operator, Change::Deliver(late))
+            act(&operator, Change::deliver(late))
         );
-        let located = operator.operate().unwrap().locate(&fresh_id(number)).await;
+        let located = operator.parts().admin.locate(&fresh_id(number)).await;
         assert_eq!(located.unwrap().is_some(), delivered == 1);
     }
 }
@@ -218,16 +218,13 @@ async fn every_delivery_completes_once_despite_concurrent_admin_actions() {
         done,
         Vec::from_iter((0..ROUNDS * 10).map(|number| fresh_id(number).to_string()))
     );
-    let queues = operators[0]
-        .operate()
-        .unwrap()
-        .queues(Counting::Exact, at(0));
+    let queues = operators[0].parts().admin.queues(Counting::Exact, at(0));
     assert_eq!(queues.await.unwrap(), []);
 }
 
 /// Two operators concurrently apply the same admin steps to deliveries that workers are handling.
 async fn meddle(operators: &[SqliteStore; 2], round: u64) {
-    let [one, other] = operators.each_ref().map(|store| store.operate().unwrap());
+    let [one, other] = operators.each_ref().map(|store| &*store.parts().admin);
     let mut changes = vec![requeue_all(&operators[0]).await, purge()];
     let page = one.page(&Listing::Unfinished(handler("h")), None, 8).await;
     changes.extend(page.unwrap().items.into_iter().map(|delivery| {
@@ -249,7 +246,7 @@ async fn meddle(operators: &[SqliteStore; 2], round: u64) {
 
 async fn requeue_all(store: &SqliteStore) -> Change {
     let listing = Listing::DeadInOrder(all_dead());
-    let page = store.operate().unwrap().page(&listing, None, 500).await;
+    let page = store.parts().admin.page(&listing, None, 500).await;
     let dead = page.unwrap().items.into_iter();
     Change::Requeue(dead.map(|dead| (dead, at(0))).collect())
 }
@@ -276,10 +273,7 @@ async fn work(store: &SqliteStore, is_over: &Cell<bool>) -> Vec<String> {
                     error: "later".into(),
                 };
                 let failed = [Settlement::new(lease, verdict)];
-                store
-                    .settle(&mut worker.session, &failed, at(0))
-                    .await
-                    .unwrap();
+                worker.session.settle(&failed, at(0)).await.unwrap();
                 break;
             }
             let part = if place + 1 < run.len() {

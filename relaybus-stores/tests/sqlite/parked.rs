@@ -52,7 +52,7 @@ async fn an_operator_can_unpark_a_key_after_an_older_release_deleted_the_dead_le
     worker.settle(&head.lease, buried(), at(1)).await;
     execute(store.path(), "DELETE FROM relaybus_dead".to_owned()).await;
     let listing = Listing::Unfinished(handler("h"));
-    let page = store.operate().unwrap().page(&listing, None, 10).await;
+    let page = store.parts().admin.page(&listing, None, 10).await;
     let marker = page.unwrap().items.remove(0);
     assert_eq!(marker.id, head.lease.delivery_id());
     act(&store, Change::RunNow(Box::new(marker))).await;

@@ -30,18 +30,20 @@ async fn eight_stores_can_set_up_a_new_file_concurrently() {
                 let store = SqliteStore::open(&path).await?;
                 store.setup().await?;
                 store
+                    .parts()
+                    .outbox
                     .append_alone(&fresh(n * 100 + 1, 5, |_| None, at(0)))
                     .await?;
                 store.setup().await?;
-                store.verify().await?;
-                store.close().await
+                store.parts().backend.verify().await?;
+                store.parts().backend.close().await
             }));
         }
         for task in tasks {
             task.await.unwrap().unwrap();
         }
         let store = open(&path).await;
-        assert_eq!(store.statistics(at(0)).await.unwrap().pending, 40);
+        assert_eq!(store.parts().statistics(at(0)).await.unwrap().pending, 40);
     }
 }
 
@@ -55,6 +57,8 @@ async fn concurrent_writers_lose_nothing_and_get_no_lock_error() {
             for round in 0..50 {
                 let from = 1_000_000 * (n + 1) + round * 10;
                 store
+                    .parts()
+                    .outbox
                     .append_alone(&fresh(from, 3, |n| Some(format!("k{}", n % 5)), at(0)))
                     .await
                     .unwrap();
@@ -147,7 +151,10 @@ async fn a_session_that_wakes_up_during_its_takeover_claims_nothing_more() {
         .expect_err("the session is lost");
     assert!(matches!(error, relaybus::Error::SessionLost), "{error}");
     for lease in &old {
-        assert_eq!(peer.inspect(lease).await.unwrap(), LeaseState::Lost);
+        assert_eq!(
+            peer.parts().outbox.inspect(lease).await.unwrap(),
+            LeaseState::Lost
+        );
     }
     let settled = heir
         .turn(&completions(&turn.runs, &mut Vec::new()), 0, at(LATER))
@@ -172,11 +179,7 @@ async fn an_expired_session_continues_if_it_was_not_taken_over() {
     let done = completions(&turn.runs, &mut Vec::new());
     request.completed = &done;
     request.renew = Some(late.after(LEASE));
-    let turn = fixture
-        .store
-        .turn(&mut worker.session, &request)
-        .await
-        .unwrap();
+    let turn = worker.session.turn(&request).await.unwrap();
     assert_eq!(turn.completed, [Settled::Applied; 2]);
     let mut other = Worker::new(&fixture.peer().await, late).await;
     assert_eq!(
@@ -250,6 +253,8 @@ async fn an_application_transaction_that_publishes_wakes_workers_once() {
     let counts = Arc::clone(&count);
     let guard = fixture
         .store
+        .parts()
+        .outbox
         .watch(Arc::new(move || _ = counts.fetch_add(1, Ordering::SeqCst)))
         .await
         .unwrap();
@@ -317,11 +322,13 @@ async fn an_application_transaction_that_publishes_wakes_workers_once() {
 async fn a_commit_wakes_the_watchers_of_every_store_on_the_file() {
     let fixture = Fixture::new().await;
     let peer = fixture.peer().await;
-    assert!(peer.capabilities().reports_commits);
+    assert!(peer.parts().backend.capabilities().reports_commits);
     let counts = [Arc::new(AtomicUsize::new(0)), Arc::new(AtomicUsize::new(0))];
     let watch = async |store: &SqliteStore, count: &Arc<AtomicUsize>| {
         let count = Arc::clone(count);
         store
+            .parts()
+            .outbox
             .watch(Arc::new(move || _ = count.fetch_add(1, Ordering::SeqCst)))
             .await
             .unwrap()
@@ -368,13 +375,10 @@ async fn crashed(fixture: &Fixture) -> (usize, std::path::PathBuf) {
     let gone = fixture.peer().await;
     let owner = format!("orders-{:032x}", 7);
     let request = SessionRequest::new(owner.clone(), vec![handler("h")], LEASE, at(0));
-    let mut session = gone.open_session(&request).await.unwrap();
+    let mut session = gone.parts().outbox.open_session(&request).await.unwrap();
     let slots = [HandlerSlots::new(handler("h"), 10)];
-    let turn = gone
-        .turn(
-            &mut session,
-            &TurnRequest::new(at(0)).claiming(ClaimRequest::new(&slots, 10, 1)),
-        )
+    let turn = session
+        .turn(&TurnRequest::new(at(0)).claiming(ClaimRequest::new(&slots, 10, 1)))
         .await
         .unwrap();
     drop(session);
@@ -437,18 +441,30 @@ async fn a_live_session_is_not_taken_over_by_a_worker_with_another_clock() {
         "UPDATE relaybus_meta SET value = 'of another container' WHERE name = 'clock'";
     let options = SqliteConnectOptions::new().filename(fixture.store.path());
     let mut raw = options.connect().await.unwrap();
-    let lives = fixture.store.open_session(&request(1)).await.unwrap();
+    let lives = fixture
+        .store
+        .parts()
+        .outbox
+        .open_session(&request(1))
+        .await
+        .unwrap();
     // This session has no liveness lock, so other workers cannot see that it is alive.
     let without = SessionRequest::new("worker", vec![handler("h")], LEASE, at(0));
-    let ended = fixture.store.open_session(&without).await.unwrap();
+    let ended = fixture
+        .store
+        .parts()
+        .outbox
+        .open_session(&without)
+        .await
+        .unwrap();
     raw.execute(other_clock).await.unwrap();
     let peer = fixture.peer().await;
-    let mut third = peer.open_session(&request(2)).await.unwrap();
+    let mut third = peer.parts().outbox.open_session(&request(2)).await.unwrap();
     let mut sweep = TurnRequest::new(at(1));
     sweep.sweep = true;
-    let turn = peer.turn(&mut third, &sweep).await.unwrap();
+    let turn = third.turn(&sweep).await.unwrap();
     assert_eq!(turn.taken_over, 1, "only the one without a sign");
-    fixture.store.close_session(lives, at(1)).await.unwrap();
+    lives.close(at(1)).await.unwrap();
     drop(ended);
 }
 
@@ -459,7 +475,14 @@ async fn a_worker_with_a_separate_lagging_clock_is_not_taken_over_while_renewing
     let fixture = Fixture::new().await;
     let owner = format!("orders-{:032x}", 1);
     let request = SessionRequest::new(owner, vec![handler("h")], LEASE, at(0));
-    let mut lagging = fixture.peer().await.open_session(&request).await.unwrap();
+    let mut lagging = fixture
+        .peer()
+        .await
+        .parts()
+        .outbox
+        .open_session(&request)
+        .await
+        .unwrap();
     // The store that opened the session was dropped. Hold its liveness lock to simulate a live worker in another
     // process.
     let name = format!("bus.db.relaybus-session-{:032x}", 1);
@@ -471,7 +494,7 @@ async fn a_worker_with_a_separate_lagging_clock_is_not_taken_over_while_renewing
         if second <= 100 {
             let mut renewal = TurnRequest::new(at(second));
             renewal.renew = Some(at(second).after(LEASE));
-            fixture.store.turn(&mut lagging, &renewal).await.unwrap();
+            lagging.turn(&renewal).await.unwrap();
         }
         if ahead.sweep(1, at(600 + second)).await.unwrap().taken_over > 0 {
             taken_over_at = Some(second);

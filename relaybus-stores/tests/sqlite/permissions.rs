@@ -50,10 +50,12 @@ async fn guarded() -> (tempfile::TempDir, PathBuf, PathBuf) {
     let store = open(&path).await;
     store.setup().await.unwrap();
     store
+        .parts()
+        .outbox
         .append_alone(&fresh(1, 3, |_| None, at(0)))
         .await
         .unwrap();
-    store.close().await.unwrap();
+    store.parts().backend.close().await.unwrap();
     if is_root() {
         for entry in std::fs::read_dir(&inner).unwrap() {
             std::os::unix::fs::chown(entry.unwrap().path(), Some(NOBODY), Some(NOBODY)).unwrap();
@@ -91,7 +93,7 @@ async fn a_permission_error_names_the_file_or_folder() {
     }
     let store = open(&path).await;
     assert_eq!(
-        store.statistics(at(0)).await.unwrap().pending,
+        store.parts().statistics(at(0)).await.unwrap().pending,
         8,
         "nothing was lost, nothing half written"
     );
@@ -140,8 +142,8 @@ async fn the_lock_files_of_another_user_work_if_they_are_readable_and_otherwise_
     let owner = format!("{:032x}", 1);
     let request =
         relaybus::store::SessionRequest::new(&owner, Vec::new(), crate::kit::LEASE, at(0));
-    let _session = store.open_session(&request).await.unwrap();
-    store.close().await.unwrap();
+    let _session = store.parts().outbox.open_session(&request).await.unwrap();
+    store.parts().backend.close().await.unwrap();
     let file = |name: &str| path.with_extension(format!("db.relaybus-{name}"));
     std::fs::write(file("pool"), "").unwrap();
     let marks = cfg!(target_os = "linux") && option_env!("RELAYBUS_TEST_FALLBACKS").is_none();

@@ -126,7 +126,7 @@ async fn only_the_listed_statements_scan_a_whole_table() {
             "`{name}` is excused and needs no excuse"
         );
     }
-    fixture.store.close().await.unwrap();
+    fixture.store.parts().backend.close().await.unwrap();
 }
 
 #[tokio::test]
@@ -161,7 +161,7 @@ async fn claims_do_not_sort_the_due_deliveries() {
         (4, 8),
         "what is handed out and what is marked"
     );
-    fixture.store.close().await.unwrap();
+    fixture.store.parts().backend.close().await.unwrap();
 }
 
 /// SQLite prepares a statement again at each execution if its `LIMIT` is a bare parameter.
@@ -181,5 +181,5 @@ async fn no_statement_uses_a_bare_parameter_as_its_limit() {
         }
     }
     assert!(limits > 5, "only {limits} limits were read");
-    fixture.store.close().await.unwrap();
+    fixture.store.parts().backend.close().await.unwrap();
 }

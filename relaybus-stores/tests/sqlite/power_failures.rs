@@ -57,6 +57,8 @@ async fn a_service() {
     if role == "completion" {
         store.setup().await.unwrap();
         store
+            .parts()
+            .outbox
             .append_alone(&fresh(1, 1, |_| None, at(0)))
             .await
             .unwrap();
@@ -151,8 +153,14 @@ async fn a_claim_for_a_transactional_handler_includes_the_due_deliveries_of_othe
     let slots = Vec::from_iter(handlers.iter().map(|id| HandlerSlots::new(id.clone(), 1)));
     let mut request = SessionRequest::new("worker", handlers, LEASE, at(0));
     request.transactional = vec![handler("transactional")];
-    let mut session = fixture.store.open_session(&request).await.unwrap();
+    let mut session = fixture
+        .store
+        .parts()
+        .outbox
+        .open_session(&request)
+        .await
+        .unwrap();
     let claim = TurnRequest::new(at(0)).claiming(ClaimRequest::new(&slots, 2, 1));
-    let turn = fixture.store.turn(&mut session, &claim).await.unwrap();
+    let turn = session.turn(&claim).await.unwrap();
     assert_eq!(turn.runs.len(), 2);
 }

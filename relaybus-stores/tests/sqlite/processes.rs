@@ -39,10 +39,12 @@ async fn a_process() {
             })?;
         } else {
             store
+                .parts()
+                .outbox
                 .append_alone(&fresh(1_000 + number, 5, |_| None, at(0)))
                 .await?;
         }
-        store.close().await
+        store.parts().backend.close().await
     };
     match answer.await {
         Ok(()) => println!("role done"),
@@ -83,7 +85,7 @@ async fn eight_processes_may_set_up_a_new_file_at_once() {
             assert_eq!(answer_of(&child.wait_with_output().unwrap()), "done");
         }
         let store = open(&path).await;
-        assert_eq!(store.statistics(at(0)).await.unwrap().pending, 40);
+        assert_eq!(store.parts().statistics(at(0)).await.unwrap().pending, 40);
         let mut reader = store.reader().await.unwrap();
         let check: String = sqlx::query_scalar("PRAGMA integrity_check")
             .fetch_one(&mut *reader)
@@ -101,11 +103,19 @@ async fn a_commit_in_another_process_wakes_this_one() {
         let signal = Arc::clone(&woken);
         let _guard = fixture
             .store
+            .parts()
+            .outbox
             .watch(Arc::new(move || signal.notify_one()))
             .await
             .unwrap()
             .unwrap();
-        let before = fixture.store.statistics(at(0)).await.unwrap().pending;
+        let before = fixture
+            .store
+            .parts()
+            .statistics(at(0))
+            .await
+            .unwrap()
+            .pending;
         let child = process(&format!("{role} {number}"), fixture.store.path())
             .spawn()
             .unwrap();
@@ -114,7 +124,15 @@ async fn a_commit_in_another_process_wakes_this_one() {
         let seen = async {
             loop {
                 woken.notified().await;
-                if fixture.store.statistics(at(0)).await.unwrap().pending > before {
+                if fixture
+                    .store
+                    .parts()
+                    .statistics(at(0))
+                    .await
+                    .unwrap()
+                    .pending
+                    > before
+                {
                     return;
                 }
             }

@@ -64,8 +64,8 @@ async fn starting_the_bus_enables_wal_mode_but_admin_checks_do_not() {
 async fn a_held_write_lock_is_reported_as_a_problem_only_while_nothing_commits() {
     let fixture = Fixture::new().await;
     let problems = async || {
-        fixture.store.verify().await.unwrap();
-        let problems = fixture.store.operate().unwrap().held_locks(at(0));
+        fixture.store.parts().backend.verify().await.unwrap();
+        let problems = fixture.store.parts().admin.held_locks(at(0));
         problems.await.unwrap()
     };
     let mut other = connect(fixture.store.path()).await;
@@ -176,10 +176,16 @@ async fn a_new_worker_delays_takeovers_after_a_long_wait_for_the_write_lock() {
         )
     };
     let (first, second, store) = (request(1), request(2), fixture.peer().await);
-    let _living = fixture.store.open_session(&first).await.unwrap();
+    let _living = fixture
+        .store
+        .parts()
+        .outbox
+        .open_session(&first)
+        .await
+        .unwrap();
     let mut migration = connect(store.path()).await;
     let lock = migration.begin_with("BEGIN IMMEDIATE").await.unwrap();
-    let (session, ()) = tokio::join!(store.open_session(&second), async {
+    let (session, ()) = tokio::join!(store.parts().outbox.open_session(&second), async {
         // sleep: the store measures how long it waits for the lock in real time.
         tokio::time::sleep(lease).await;
         drop(lock);
@@ -188,10 +194,7 @@ async fn a_new_worker_delays_takeovers_after_a_long_wait_for_the_write_lock() {
     for (second, taken) in [(10, 0), (20, 1)] {
         let mut sweep = TurnRequest::new(at(second));
         sweep.sweep = true;
-        assert_eq!(
-            store.turn(&mut session, &sweep).await.unwrap().taken_over,
-            taken
-        );
+        assert_eq!(session.turn(&sweep).await.unwrap().taken_over, taken);
     }
 }
 
@@ -259,7 +262,7 @@ async fn restoring_a_backup_during_a_retry_does_not_block_the_key() {
         claimed(&first.runs)[0].lease.clone(),
         Verdict::Release,
     )];
-    let released = fixture.store.settle(&mut worker.session, &release, at(1));
+    let released = worker.session.settle(&release, at(1));
     released.await.unwrap();
     let retry = worker.sweep(1, at(1)).await.unwrap();
     restore().await;

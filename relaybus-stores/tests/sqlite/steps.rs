@@ -192,5 +192,5 @@ async fn a_scan_skips_a_claimed_delivery_in_at_most_four_virtual_machine_steps()
         "{beside:?} after {alone:?}"
     );
     assert!(beside.1 - alone.1 <= 4 * 100, "{beside:?} after {alone:?}");
-    fixture.store.close().await.unwrap();
+    fixture.store.parts().backend.close().await.unwrap();
 }

@@ -49,7 +49,11 @@ async fn the_timer_table_is_created_and_required_only_if_timers_are_enabled() {
         store: plain,
     } = Fixture::new().await;
     let calls = plain.calls();
-    let listed = plain.list_timers(&TimerQuery::new(at(0), 1)).await;
+    let listed = plain
+        .parts()
+        .outbox
+        .list_timers(&TimerQuery::new(at(0), 1))
+        .await;
     assert_eq!(listed.unwrap_err().code(), "RELAYBUS_CONFIGURATION");
     assert_eq!(plain.calls(), calls);
     assert!(
@@ -60,7 +64,13 @@ async fn the_timer_table_is_created_and_required_only_if_timers_are_enabled() {
     );
 
     let store: SqliteStore = open(plain.path()).await;
-    let message: String = store.verify().await.unwrap_err().to_string();
+    let message: String = store
+        .parts()
+        .backend
+        .verify()
+        .await
+        .unwrap_err()
+        .to_string();
     assert!(
         message.contains("no table `relaybus_timers`") && message.contains("setup --timers"),
         "{message}"
@@ -74,13 +84,13 @@ async fn the_timer_table_is_created_and_required_only_if_timers_are_enabled() {
     store.setup().await.unwrap();
     assert_eq!(marker().await, before, "the revision stays");
     plain.setup().await.unwrap();
-    store.verify().await.unwrap();
+    store.parts().backend.verify().await.unwrap();
 
     let path = folder.path().join("migrated.db");
     let builder = SqliteStore::builder(&path);
     assert!(!builder.schema_sql().unwrap().contains("timers"));
     execute(&path, builder.timers(true).schema_sql().unwrap()).await;
-    open(&path).await.verify().await.unwrap();
+    open(&path).await.parts().backend.verify().await.unwrap();
 }
 
 #[tokio::test]

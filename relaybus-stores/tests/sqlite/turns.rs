@@ -79,7 +79,7 @@ async fn slow_requests(
 async fn request(store: &SqliteStore, number: u64) {
     let event = fresh(number, 1, |_| None, at(0));
     if number % 2 == 1 {
-        store.append_alone(&event).await.unwrap();
+        store.parts().outbox.append_alone(&event).await.unwrap();
         return;
     }
     let mut transaction = store.begin(&TransactionOptions::default()).await.unwrap();
@@ -95,13 +95,7 @@ async fn requests_and_lease_renewals_get_their_turn_beside_long_calls() {
         let mut worker = BusyWorker::start(&fixture, Duration::from_millis(millis)).await;
         let mut renewal = TurnRequest::new(at(1));
         renewal.renew = Some(at(1).after(LEASE));
-        let renew = async {
-            other
-                .store
-                .turn(&mut other.session, &renewal)
-                .await
-                .unwrap()
-        };
+        let renew = async { other.session.turn(&renewal).await.unwrap() };
         let waits = [
             worker.calls_during(renew).await,
             worker.calls_during(request(&fixture.store, 0)).await,

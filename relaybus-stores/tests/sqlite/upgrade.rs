@@ -41,7 +41,14 @@ async fn concurrent_setups_upgrade_older_tables_in_place() {
         if version == 1 {
             execute(&path, VERSION_1.to_owned()).await;
         }
-        let error = open(&path).await.verify().await.unwrap_err().to_string();
+        let error = open(&path)
+            .await
+            .parts()
+            .backend
+            .verify()
+            .await
+            .unwrap_err()
+            .to_string();
         assert!(
             error.contains(&format!("version `{version}`")) && error.contains("call `setup`"),
             "{error}"
@@ -55,7 +62,7 @@ async fn concurrent_setups_upgrade_older_tables_in_place() {
         for (number, due_at) in (1..).zip([1, 20, 30, 1, 1, 1]) {
             assert_eq!(delivery_of(store, number).await.due_at.as_micros(), due_at);
         }
-        let admin = store.operate().unwrap();
+        let admin = &*store.parts().admin;
         let groups = admin.dead_groups(None, 10_000, 10).await.unwrap();
         let groups = Vec::from_iter(groups.iter().map(|group| (group.error_id, group.count)));
         assert_eq!(
@@ -68,7 +75,7 @@ async fn concurrent_setups_upgrade_older_tables_in_place() {
         let sessions = admin.sessions(at(0), at(0)).await.unwrap();
         assert!(sessions[0].expires_at < at(0), "it ended with its clock");
         let batch = fresh(3_000, 1, |_| Some("k".to_owned()), at(0));
-        store.append_alone(&batch).await.unwrap();
+        store.parts().outbox.append_alone(&batch).await.unwrap();
         let mut worker = Worker::new(store, at(0)).await;
         assert_eq!(worker.drain(10, at(0)).await.len(), 6);
     }
@@ -81,8 +88,10 @@ async fn the_schema_script_can_replace_setup() {
     let builder = SqliteStore::builder(&path).table_prefix("shop_");
     execute(&path, builder.schema_sql().unwrap()).await;
     let store = builder.build().await.unwrap();
-    store.verify().await.unwrap();
+    store.parts().backend.verify().await.unwrap();
     store
+        .parts()
+        .outbox
         .append_alone(&fresh(1, 1, |_| None, at(0)))
         .await
         .unwrap();
@@ -93,11 +102,14 @@ async fn the_schema_script_can_replace_setup() {
 async fn querying_a_missing_file_creates_no_files() {
     let folder = tempfile::tempdir().unwrap();
     let store = open(&folder.path().join("typo.db")).await;
-    let asked = store.operate().unwrap().queues(Counting::Bounded, at(0));
-    for error in [store.verify().await.unwrap_err(), asked.await.unwrap_err()] {
+    let asked = store.parts().admin.queues(Counting::Bounded, at(0));
+    for error in [
+        store.parts().backend.verify().await.unwrap_err(),
+        asked.await.unwrap_err(),
+    ] {
         assert!(error.to_string().contains("does not exist"), "{error}");
     }
-    store.close().await.unwrap();
+    store.parts().backend.close().await.unwrap();
     assert_eq!(std::fs::read_dir(folder.path()).unwrap().count(), 0);
 }
 
@@ -124,7 +136,7 @@ async fn an_interrupted_data_migration_resumes_without_losing_progress() {
     let store = open(&path).await;
     store.setup().await.unwrap_err();
     assert_eq!(number(&path, WITHOUT_ID).await, 1_500);
-    store.verify().await.unwrap();
+    store.parts().backend.verify().await.unwrap();
 
     execute(&path, "DROP TRIGGER interrupt".to_owned()).await;
     store.setup().await.unwrap();
@@ -142,7 +154,13 @@ async fn unknown_columns_and_indexes_are_accepted_only_with_a_newer_schema_revis
     let additions = "ALTER TABLE relaybus_events ADD COLUMN tenant TEXT; ALTER TABLE relaybus_ready ADD COLUMN priority INTEGER; \
         DROP INDEX relaybus_dead_at; CREATE INDEX relaybus_dead_at ON relaybus_dead (died_at, seq)";
     execute(&path, additions.to_owned()).await;
-    let error = store.verify().await.unwrap_err().to_string();
+    let error = store
+        .parts()
+        .backend
+        .verify()
+        .await
+        .unwrap_err()
+        .to_string();
     assert!(error.contains("does not belong to this store"), "{error}");
 
     let newer = "UPDATE relaybus_meta SET value = '10' WHERE name = 'revision'";
@@ -152,13 +170,19 @@ async fn unknown_columns_and_indexes_are_accepted_only_with_a_newer_schema_revis
     assert_eq!(number(&path, REVISION).await, 10);
     assert_eq!(number(&path, MINIMUM_READER).await, 5);
     let batch = fresh(1, 3, |_| Some("k".to_owned()), at(0));
-    store.append_alone(&batch).await.unwrap();
+    store.parts().outbox.append_alone(&batch).await.unwrap();
     let mut worker = Worker::new(&store, at(0)).await;
     assert_eq!(worker.drain(10, at(0)).await.len(), 3);
 
     let removal = "ALTER TABLE relaybus_reports DROP COLUMN body";
     execute(&path, removal.to_owned()).await;
-    let error = store.verify().await.unwrap_err().to_string();
+    let error = store
+        .parts()
+        .backend
+        .verify()
+        .await
+        .unwrap_err()
+        .to_string();
     assert!(error.contains("`relaybus_reports`"), "{error}");
 }
 
@@ -173,7 +197,7 @@ async fn setup_raises_the_minimum_reader_and_ended_sessions_leave_no_record() {
     store.setup().await.unwrap();
     assert_eq!(number(&path, MINIMUM_READER).await, 5);
     let ended = Worker::new(&store, at(0)).await;
-    store.close_session(ended.session, at(0)).await.unwrap();
+    ended.session.close(at(0)).await.unwrap();
     Worker::new(&store, at(0)).await;
     let records = "SELECT count(*) FROM relaybus_meta WHERE name LIKE 'session:%'";
     assert_eq!(number(&path, records).await, 1, "ended sessions leave none");
@@ -197,5 +221,5 @@ async fn setup_restores_a_missing_table_or_says_which_release_can() {
     execute(&path, "DROP TABLE relaybus_events".to_owned()).await;
     store.setup().await.unwrap();
     let event = fresh(1, 1, |_| None, at(0));
-    store.append_alone(&event).await.unwrap();
+    store.parts().outbox.append_alone(&event).await.unwrap();
 }

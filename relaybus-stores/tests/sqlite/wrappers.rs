@@ -2,27 +2,17 @@
 
 use std::sync::Mutex;
 
-use relaybus::store::{EventStore, forward_store};
+use relaybus::store::{EventStore, Intercepted, Interceptor, Part};
 use relaybus::{Event, RelayBus, Result, consumer, handlers};
-use relaybus_stores::sqlite::{Sqlite, SqliteSession, SqliteStore, SqliteTransaction};
+use relaybus_stores::sqlite::{Sqlite, SqliteStore, SqliteTransaction};
 
 use crate::kit::Fixture;
 
 struct Recording {
-    inner: SqliteStore,
     calls: Mutex<Vec<&'static str>>,
 }
 
 impl Recording {
-    async fn record<T>(
-        &self,
-        operation: &'static str,
-        work: impl Future<Output = Result<T>>,
-    ) -> Result<T> {
-        self.calls.lock().unwrap().push(operation);
-        work.await
-    }
-
     #[track_caller]
     fn assert_called(&self, operations: &[&str]) {
         let calls = std::mem::take(&mut *self.calls.lock().unwrap());
@@ -32,12 +22,16 @@ impl Recording {
     }
 }
 
-impl EventStore for Recording {
-    type Family = Sqlite;
-    type Transaction = SqliteTransaction;
-    type Session = SqliteSession;
-
-    forward_store!(inner, through record);
+impl Interceptor for Recording {
+    async fn call<'a, T: Send + 'a>(
+        &'a self,
+        _: Part,
+        operation: &'static str,
+        work: impl Future<Output = relaybus::Result<T>> + Send + 'a,
+    ) -> relaybus::Result<T> {
+        self.calls.lock().unwrap().push(operation);
+        work.await
+    }
 }
 
 #[derive(Event, serde::Serialize, serde::Deserialize)]
@@ -50,10 +44,12 @@ async fn handle(_: Tested, _: &mut SqliteTransaction) {}
 #[tokio::test]
 async fn publishing_and_dispatching_do_not_bypass_a_store_wrapper() {
     let fixture = Fixture::new().await;
-    let store = Recording {
-        inner: fixture.store.clone(),
-        calls: Mutex::default(),
-    };
+    let store = Intercepted::new(
+        fixture.store.clone(),
+        Recording {
+            calls: Mutex::default(),
+        },
+    );
     let bus = RelayBus::builder(store)
         .handlers(handlers![handle])
         .build()

@@ -13,13 +13,14 @@
 //! # #[tokio::main(flavor = "current_thread")]
 //! # async fn main() {
 //! let store = FaultyStore::new(MemoryStore::new(), FaultPlan::new().on(Op::Backlog, 2, Fault::Fail));
-//! assert!(store.backlog().await.is_ok());
-//! assert!(store.backlog().await.is_err());
+//! assert!(store.parts().admin.backlog().await.is_ok());
+//! assert!(store.parts().admin.backlog().await.is_err());
 //! assert_eq!(store.faults().met()[0].to_string(), "backlog 2: Fail");
 //! # }
 //! ```
 
 mod control;
+mod injector;
 mod plan;
 mod transaction;
 
@@ -29,11 +30,15 @@ pub use transaction::FaultyTransaction;
 
 use std::sync::Arc;
 
+use relaybus::store::subscriptions::Versioned;
+use relaybus::store::timers::{StoredTimer, TimerFound, TimerWrite};
 use relaybus::store::{
-    Completed, Run, SessionRequest, Settled, Settlement, TransactionOptions, Turn, TurnRequest,
-    Verdict, forward_store,
+    AppendBatch, Appended, Completed, Family, Parts, Run, SessionRequest, Settled, Settlement,
+    TransactionOptions, Turn, TurnRequest, Verdict,
 };
 use relaybus::{Result, clock::Timestamp, store::EventStore};
+
+use injector::Injector;
 
 /// A store wrapper that injects faults according to a [`FaultPlan`]. Clones are cheap, and share the inner store and
 /// the fault state.
@@ -47,6 +52,7 @@ use relaybus::{Result, clock::Timestamp, store::EventStore};
 pub struct FaultyStore<S> {
     inner: Arc<S>,
     faults: Faults,
+    parts: Parts,
 }
 
 impl<S> Clone for FaultyStore<S> {
@@ -54,15 +60,9 @@ impl<S> Clone for FaultyStore<S> {
         Self {
             inner: Arc::clone(&self.inner),
             faults: self.faults.clone(),
+            parts: self.parts.clone(),
         }
     }
-}
-
-/// A worker's session (its registration with the store), opened through a [`FaultyStore`].
-pub struct FaultySession<S: EventStore> {
-    inner: S::Session,
-    /// What was claimed by turns whose answers were lost.
-    unheard: Vec<Run>,
 }
 
 impl<S: EventStore> FaultyStore<S> {
@@ -74,9 +74,13 @@ impl<S: EventStore> FaultyStore<S> {
     /// Wraps a shared store. Use this to give several wrappers the same data, for example to simulate a restart after a
     /// crash.
     pub fn sharing(store: Arc<S>, plan: FaultPlan) -> Self {
+        let faults = Faults::new(plan);
         Self {
+            parts: store
+                .parts()
+                .intercepted(Arc::new(Injector(faults.clone()))),
             inner: store,
-            faults: Faults::new(plan),
+            faults,
         }
     }
 
@@ -91,45 +95,15 @@ impl<S: EventStore> FaultyStore<S> {
     pub fn faults(&self) -> &Faults {
         &self.faults
     }
-
-    /// A call that meets the faults of its operation. What has none reaches the store.
-    async fn call<T>(
-        &self,
-        operation: &'static str,
-        work: impl Future<Output = Result<T>>,
-    ) -> Result<T> {
-        match Op::named(operation) {
-            Some(op) => self.faults.call(op, work).await,
-            None => work.await,
-        }
-    }
-
-    /// Releases what turns claimed whose answers were lost.
-    async fn release_unheard(&self, session: &mut FaultySession<S>, now: Timestamp) -> Result<()> {
-        if session.unheard.is_empty() {
-            return Ok(());
-        }
-        let releases: Vec<Settlement> = session.unheard.iter().filter_map(release).collect();
-        self.inner
-            .settle(&mut session.inner, &releases, now)
-            .await?;
-        session.unheard.clear();
-        Ok(())
-    }
-}
-
-/// Gives back a run that was never started.
-fn release(run: &Run) -> Option<Settlement> {
-    let (head, rest) = run.deliveries.split_first()?;
-    let mut settlement = Settlement::new(head.lease.clone(), Verdict::Release);
-    settlement.rest = rest.iter().map(|claimed| claimed.lease.clone()).collect();
-    Some(settlement)
 }
 
 impl<S: EventStore> EventStore for FaultyStore<S> {
     type Family = S::Family;
     type Transaction = FaultyTransaction<S::Transaction>;
-    type Session = FaultySession<S>;
+
+    fn parts(&self) -> &Parts {
+        &self.parts
+    }
 
     async fn begin(&self, options: &TransactionOptions) -> Result<Self::Transaction> {
         let inner = self
@@ -142,43 +116,46 @@ impl<S: EventStore> EventStore for FaultyStore<S> {
         })
     }
 
-    async fn open_session(&self, request: &SessionRequest) -> Result<Self::Session> {
-        let inner = self
-            .faults
-            .call(Op::OpenSession, self.inner.open_session(request))
-            .await?;
-        Ok(FaultySession {
-            inner,
-            unheard: Vec::new(),
-        })
-    }
-
-    async fn turn(&self, session: &mut Self::Session, request: &TurnRequest<'_>) -> Result<Turn> {
+    async fn append<'c>(
+        &'c self,
+        handle: <S::Family as Family>::Handle<'c>,
+        batch: &AppendBatch,
+    ) -> Result<Appended> {
         self.faults
-            .until_crash(self.release_unheard(session, request.now))
-            .await?;
-        let FaultySession { inner, unheard } = session;
-        let turn = self.inner.turn(inner, request);
-        self.faults
-            .call_or(Op::Turn, turn, |turn| unheard.extend(turn.runs))
+            .call(Op::Append, self.inner.append(handle, batch))
             .await
     }
 
-    async fn settle(
-        &self,
-        session: &mut Self::Session,
-        settlements: &[Settlement],
+    async fn subscriptions_in<'c>(
+        &'c self,
+        handle: <S::Family as Family>::Handle<'c>,
+        batch: &'c AppendBatch,
+    ) -> Result<Option<Versioned>> {
+        self.inner.subscriptions_in(handle, batch).await
+    }
+
+    async fn server_time_in<'c>(
+        &'c self,
+        handle: <S::Family as Family>::Handle<'c>,
+    ) -> Result<Option<Timestamp>> {
+        self.inner.server_time_in(handle).await
+    }
+
+    async fn put_timer<'c>(
+        &'c self,
+        handle: <S::Family as Family>::Handle<'c>,
+        timer: &'c TimerWrite<'c>,
+    ) -> Result<TimerFound> {
+        self.inner.put_timer(handle, timer).await
+    }
+
+    async fn take_timers<'c>(
+        &'c self,
+        handle: <S::Family as Family>::Handle<'c>,
+        names: &'c [&'c str],
         now: Timestamp,
-    ) -> Result<Vec<Settled>> {
-        self.faults
-            .until_crash(self.release_unheard(session, now))
-            .await?;
-        self.faults
-            .call(
-                Op::Settle,
-                self.inner.settle(&mut session.inner, settlements, now),
-            )
-            .await
+    ) -> Result<Vec<StoredTimer>> {
+        self.inner.take_timers(handle, names, now).await
     }
 
     async fn complete_in(
@@ -195,19 +172,4 @@ impl<S: EventStore> EventStore for FaultyStore<S> {
             )
             .await
     }
-
-    async fn close_session(&self, session: Self::Session, now: Timestamp) -> Result<()> {
-        self.faults
-            .call(
-                Op::CloseSession,
-                self.inner.close_session(session.inner, now),
-            )
-            .await
-    }
-
-    forward_store!(
-        inner,
-        through call,
-        except begin, open_session, turn, settle, complete_in, close_session
-    );
 }

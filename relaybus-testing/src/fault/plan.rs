@@ -8,23 +8,23 @@ use std::time::Duration;
 pub enum Op {
     /// A call to [`EventStore::setup`](relaybus::store::EventStore::setup), which creates the store's schema.
     Setup,
-    /// A call to [`EventStore::verify`](relaybus::store::EventStore::verify), which checks the store's schema.
+    /// A call to [`Backend::verify`](relaybus::store::Backend::verify), which checks the store's schema.
     Verify,
     /// A call to [`EventStore::begin`](relaybus::store::EventStore::begin), which opens a transaction.
     Begin,
     /// A call to [`EventStore::append`](relaybus::store::EventStore::append), which stores events in the caller's
     /// transaction.
     Append,
-    /// A call to [`EventStore::append_alone`](relaybus::store::EventStore::append_alone), which stores events in their
+    /// A call to [`Outbox::append_alone`](relaybus::store::Outbox::append_alone), which stores events in their
     /// own transaction.
     AppendAlone,
-    /// A call to [`EventStore::open_session`](relaybus::store::EventStore::open_session), which registers a worker with
+    /// A call to [`Outbox::open_session`](relaybus::store::Outbox::open_session), which registers a worker with
     /// the store.
     OpenSession,
-    /// A call to [`EventStore::turn`](relaybus::store::EventStore::turn), which runs one dispatch cycle: it completes
+    /// A call to [`StoreSession::turn`](relaybus::store::StoreSession::turn), which runs one dispatch cycle: it completes
     /// deliveries, renews the worker's lease and claims new deliveries.
     Turn,
-    /// A call to [`EventStore::settle`](relaybus::store::EventStore::settle), which reschedules, dead-letters or
+    /// A call to [`StoreSession::settle`](relaybus::store::StoreSession::settle), which reschedules, dead-letters or
     /// releases claimed deliveries.
     Settle,
     /// A call to [`EventStore::complete_in`](relaybus::store::EventStore::complete_in), which completes a delivery
@@ -34,30 +34,30 @@ pub enum Op {
     Commit,
     /// The rollback of a transaction that the store opened.
     Rollback,
-    /// A call to [`EventStore::inspect`](relaybus::store::EventStore::inspect), which reports whether a worker still
+    /// A call to [`Outbox::inspect`](relaybus::store::Outbox::inspect), which reports whether a worker still
     /// holds a delivery.
     Inspect,
-    /// A call to [`EventStore::close_session`](relaybus::store::EventStore::close_session), which deregisters a worker
+    /// A call to [`StoreSession::close`](relaybus::store::StoreSession::close), which deregisters a worker
     /// and releases its deliveries.
     CloseSession,
-    /// A call to [`EventStore::list_deliveries`](relaybus::store::EventStore::list_deliveries).
+    /// A call to [`AdminStore::list_deliveries`](relaybus::store::operate::AdminStore::list_deliveries).
     ListDeliveries,
-    /// A call to [`EventStore::list_events`](relaybus::store::EventStore::list_events).
+    /// A call to [`AdminStore::list_events`](relaybus::store::operate::AdminStore::list_events).
     ListEvents,
-    /// A call to [`EventStore::requeue`](relaybus::store::EventStore::requeue), which makes dead letters pending again.
+    /// A call to [`AdminStore::requeue`](relaybus::store::operate::AdminStore::requeue), which makes dead letters pending again.
     Requeue,
-    /// A call to [`EventStore::statistics`](relaybus::store::EventStore::statistics), which counts deliveries by
+    /// A call to [`AdminStore::statistics`](relaybus::store::operate::AdminStore::statistics), which counts deliveries by
     /// status.
     Statistics,
-    /// A call to [`EventStore::backlog`](relaybus::store::EventStore::backlog), which lists the handlers that have
+    /// A call to [`AdminStore::backlog`](relaybus::store::operate::AdminStore::backlog), which lists the handlers that have
     /// unfinished deliveries.
     Backlog,
-    /// A call to [`EventStore::purge`](relaybus::store::EventStore::purge), which deletes data that is past its
+    /// A call to [`RetentionStore::purge`](relaybus::store::RetentionStore::purge), which deletes data that is past its
     /// retention period.
     Purge,
-    /// A call to [`EventStore::watch`](relaybus::store::EventStore::watch), which subscribes to commit notifications.
+    /// A call to [`Outbox::watch`](relaybus::store::Outbox::watch), which subscribes to commit notifications.
     Watch,
-    /// A call to [`EventStore::close`](relaybus::store::EventStore::close), which shuts the store down.
+    /// A call to [`Backend::close`](relaybus::store::Backend::close), which shuts the store down.
     Close,
 }
 

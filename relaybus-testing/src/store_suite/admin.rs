@@ -94,14 +94,20 @@ pub async fn events_are_listed_whoever_handles_them<F: StoreFactory>(f: &F) {
     let mut listed = Vec::new();
     let mut query = EventQuery::all().limit(3);
     loop {
-        let page = rig.store().list_events(&query).await.unwrap();
+        let page = rig.store().parts().admin.list_events(&query).await.unwrap();
         listed.extend(page.events);
         let Some(next) = page.next else { break };
         query = query.after(next);
     }
     assert_eq!(listed, drafts.map(|draft| draft.envelope));
     let others = EventQuery::all().event_type(EventType::from_static("suite.other"));
-    let others = rig.store().list_events(&others).await.unwrap();
+    let others = rig
+        .store()
+        .parts()
+        .admin
+        .list_events(&others)
+        .await
+        .unwrap();
     assert_eq!((others.events.len(), others.next), (1, None));
     assert_eq!(others.events[0].id, "d");
     rig.close().await;
@@ -153,7 +159,7 @@ pub async fn the_backlog_names_every_handler<F: StoreFactory>(f: &F) {
     worker.close(at(1)).await;
     let mut worker = rig.worker(&["h"], at(1)).await;
     worker.claim_all(2, at(1)).await;
-    let backlog = rig.store().backlog().await.unwrap();
+    let backlog = rig.store().parts().admin.backlog().await.unwrap();
     let mut counts: Vec<(String, u64)> = backlog
         .iter()
         .map(|of| (of.handler.to_string(), of.unfinished))
@@ -285,7 +291,13 @@ pub async fn pages_survive_changes<F: StoreFactory>(f: &F) {
     let mut query = DeliveryQuery::all().limit(4);
     let mut step = 0;
     loop {
-        let page = rig.store().list_deliveries(&query, at(1)).await.unwrap();
+        let page = rig
+            .store()
+            .parts()
+            .admin
+            .list_deliveries(&query, at(1))
+            .await
+            .unwrap();
         seen.extend(
             page.deliveries
                 .into_iter()

@@ -46,7 +46,12 @@ pub async fn complete_in_takes_effect_with_the_commit<F: StoreFactory>(f: &F) {
         );
         tx.commit().await.expect("commit");
         assert_eq!(
-            rig.store().inspect(&claimed.lease).await.unwrap(),
+            rig.store()
+                .parts()
+                .outbox
+                .inspect(&claimed.lease)
+                .await
+                .unwrap(),
             LeaseState::Gone
         );
         worker.finish(&claimed.lease);
@@ -88,7 +93,12 @@ pub async fn a_rolled_back_complete_in_changes_nothing<F: StoreFactory>(f: &F) {
     worker.expect_nothing(at(3)).await;
     for claimed in &claimed {
         assert_eq!(
-            rig.store().inspect(&claimed.lease).await.unwrap(),
+            rig.store()
+                .parts()
+                .outbox
+                .inspect(&claimed.lease)
+                .await
+                .unwrap(),
             LeaseState::Held
         );
         assert_eq!(worker.complete(claimed, at(4)).await, Settled::Applied);
@@ -231,7 +241,11 @@ pub async fn a_batch_commits_with_all_of_its_leases_or_not_at_all<F: StoreFactor
         }
         // A store need not report the later deliveries of a run as held.
         for one in [&valid[0], &valid[3]] {
-            assert_eq!(store.inspect(&one.lease).await.unwrap(), state, "{effect}");
+            assert_eq!(
+                store.parts().outbox.inspect(&one.lease).await.unwrap(),
+                state,
+                "{effect}"
+            );
         }
     }
     valid.iter().for_each(|one| worker.finish(&one.lease));
@@ -327,7 +341,12 @@ pub async fn inspect_tells_what_became_of_a_lease<F: StoreFactory>(f: &F) {
     claimed.sort_by(|a, b| a.event.id.cmp(&b.event.id));
     for claimed in &claimed {
         assert_eq!(
-            rig.store().inspect(&claimed.lease).await.unwrap(),
+            rig.store()
+                .parts()
+                .outbox
+                .inspect(&claimed.lease)
+                .await
+                .unwrap(),
             LeaseState::Held
         );
     }
@@ -341,7 +360,14 @@ pub async fn inspect_tells_what_became_of_a_lease<F: StoreFactory>(f: &F) {
         .await;
     let mut states = Vec::new();
     for claimed in &claimed {
-        states.push(rig.store().inspect(&claimed.lease).await.unwrap());
+        states.push(
+            rig.store()
+                .parts()
+                .outbox
+                .inspect(&claimed.lease)
+                .await
+                .unwrap(),
+        );
     }
     assert_ne!(
         states.remove(1),
@@ -374,7 +400,13 @@ pub async fn a_transaction_that_ended_early_completes_nothing<F: StoreFactory>(f
         let request: CommitRequest<'_> = CommitRequest::new(&completed, at(2));
         let committed = rig.store().complete_and_commit(tx, &request).await;
         assert!(committed.is_err(), "a commit was reported after {way}");
-        let state: LeaseState = rig.store().inspect(&lease).await.expect("inspect");
+        let state: LeaseState = rig
+            .store()
+            .parts()
+            .outbox
+            .inspect(&lease)
+            .await
+            .expect("inspect");
         assert_eq!(state, LeaseState::Held, "after {way}");
     }
     rig.close().await;

@@ -64,7 +64,7 @@ pub async fn a_dropped_append_is_whole_or_nothing<F: StoreFactory>(f: &F) {
                 .map(|name| event(name).key("k").to(&["h", "i"]))
         };
         let batch = batch(drafts(), at(0));
-        drop(polled(rig.store().append_alone(&batch), polls).await);
+        drop(polled(rig.store().parts().outbox.append_alone(&batch), polls).await);
         let outcomes = rig.append(drafts(), at(1)).await;
         let whole = outcomes == [AppendOutcome::Stored { deliveries: 2 }; 2];
         assert!(
@@ -136,7 +136,13 @@ pub async fn a_dropped_commit_is_whole_or_nothing<F: StoreFactory>(f: &F) {
             Settled::Applied
         );
         drop(polled(tx.commit(), polls).await);
-        let state = rig.store().inspect(&claimed.lease).await.unwrap();
+        let state = rig
+            .store()
+            .parts()
+            .outbox
+            .inspect(&claimed.lease)
+            .await
+            .unwrap();
         assert_ne!(state, LeaseState::Lost, "nobody took it");
         answers.push((effect, state));
         if state == LeaseState::Held {
@@ -184,7 +190,12 @@ pub async fn a_dropped_complete_in_changes_nothing<F: StoreFactory>(f: &F) {
         }
         worker.expect_nothing(at(1)).await;
         assert_eq!(
-            rig.store().inspect(&claimed.lease).await.unwrap(),
+            rig.store()
+                .parts()
+                .outbox
+                .inspect(&claimed.lease)
+                .await
+                .unwrap(),
             LeaseState::Held,
             "dropped after {polls}"
         );
@@ -323,15 +334,7 @@ pub async fn a_dropped_settlement_may_be_repeated<F: StoreFactory>(f: &F) {
         rig.append([event(&name)], at(0)).await;
         let claimed = worker.claim_event(&name, at(1)).await;
         let settlement = [Settlement::new(claimed.lease.clone(), again(at(1)))];
-        drop(
-            polled(
-                rig.store()
-                    .clone()
-                    .settle(worker.session(), &settlement, at(1)),
-                polls,
-            )
-            .await,
-        );
+        drop(polled(worker.session().settle(&settlement, at(1)), polls).await);
         let answer = worker.settle_many(&settlement, at(1)).await[0];
         assert!(
             matches!(answer, Settled::Applied | Settled::Lost),
@@ -355,7 +358,7 @@ pub async fn a_dropped_session_stops_nobody<F: StoreFactory>(f: &F) {
             LEASE,
             at(0),
         );
-        drop(polled(rig.store().open_session(&request), polls).await);
+        drop(polled(rig.store().parts().outbox.open_session(&request), polls).await);
         let mut worker = rig.worker(&["h"], at(0)).await;
         rig.append([event(&format!("e{polls}"))], at(0)).await;
         worker.turn(&[], 10, 1, at(0)).await.expect("a turn");

@@ -22,12 +22,6 @@ pub trait StoreFactory: Send + Sync + 'static {
     /// Return `None` if the store supports only one instance. Its `several_processes` capability must then be `false`.
     fn peer(&self, store: &Self::Store) -> impl Future<Output = Option<Self::Store>> + Send;
 
-    /// Whether the store provides an admin interface through [`EventStore::operate`]. Defaults to `true`, so that a
-    /// store cannot pass the [`operate`](super::operate) tests by accidentally omitting the interface.
-    fn is_operated(&self) -> bool {
-        true
-    }
-
     /// Names the ways in which application code can end a transaction of the store, such as `ROLLBACK`. Defaults to none.
     fn early_ends(&self) -> &'static [&'static str] {
         &[]
@@ -42,10 +36,10 @@ pub trait StoreFactory: Send + Sync + 'static {
         async {}
     }
 
-    /// Shuts down a store after a test has used it. The default implementation calls [`EventStore::close`].
+    /// Shuts down a store after a test has used it. The default implementation calls [`Backend::close`].
     fn destroy(&self, store: Arc<Self::Store>) -> impl Future<Output = ()> + Send {
         async move {
-            let closed = store.close().await;
+            let closed = store.parts().backend.close().await;
             assert!(closed.is_ok(), "could not close the store: {closed:?}");
         }
     }

@@ -13,43 +13,52 @@ use super::kit::{Rig, at, begin, event};
 pub async fn an_id_of_another_source_needs_its_alias<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     let store = rig.store();
-    if store.subscription_store().is_some() {
-        store
-            .append_alone(&from(&[("north", "1"), ("north", "2")], &["h"]))
-            .await
-            .unwrap();
-        assert_eq!(
-            taken(store.append_alone(&from(&[("south", "1")], &["h"])).await),
-            [0]
-        );
-        let mixed = [
-            ("south", "1"),
-            ("east", "3"),
-            ("north", "2"),
-            ("south", "2"),
-            ("west", "3"),
-        ];
-        let mut transaction = begin(&**store).await;
-        let answer = store
-            .append(transaction.handle(), &from(&mixed, &["h", "i"]))
+
+    store
+        .parts()
+        .outbox
+        .append_alone(&from(&[("north", "1"), ("north", "2")], &["h"]))
+        .await
+        .unwrap();
+    assert_eq!(
+        taken(
+            store
+                .parts()
+                .outbox
+                .append_alone(&from(&[("south", "1")], &["h"]))
+                .await
+        ),
+        [0]
+    );
+    let mixed = [
+        ("south", "1"),
+        ("east", "3"),
+        ("north", "2"),
+        ("south", "2"),
+        ("west", "3"),
+    ];
+    let mut transaction = begin(&**store).await;
+    let answer = store
+        .append(transaction.handle(), &from(&mixed, &["h", "i"]))
+        .await;
+    assert_eq!(taken(answer), [0, 3, 4]);
+    let rest = store
+        .append(transaction.handle(), &from(&mixed[1..3], &["h", "i"]))
+        .await;
+    assert_eq!(
+        rest.unwrap().outcomes,
+        [Stored { deliveries: 2 }, Known { added: 1 }]
+    );
+    transaction.commit().await.unwrap();
+    for added in [1, 0] {
+        let again = store
+            .parts()
+            .outbox
+            .append_alone(&from(&[("north", "1")], &["h", "i"]))
             .await;
-        assert_eq!(taken(answer), [0, 3, 4]);
-        let rest = store
-            .append(transaction.handle(), &from(&mixed[1..3], &["h", "i"]))
-            .await;
-        assert_eq!(
-            rest.unwrap().outcomes,
-            [Stored { deliveries: 2 }, Known { added: 1 }]
-        );
-        transaction.commit().await.unwrap();
-        for added in [1, 0] {
-            let again = store
-                .append_alone(&from(&[("north", "1")], &["h", "i"]))
-                .await;
-            assert_eq!(again.unwrap().outcomes, [Known { added }]);
-        }
-        assert_eq!(rig.statistics(at(0)).await.pending, 6);
+        assert_eq!(again.unwrap().outcomes, [Known { added }]);
     }
+    assert_eq!(rig.statistics(at(0)).await.pending, 6);
     rig.close().await;
 }
 
@@ -57,16 +66,15 @@ pub async fn an_id_of_another_source_needs_its_alias<F: StoreFactory>(f: &F) {
 pub async fn a_stored_alias_is_found_when_the_id_is_free<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     let store = rig.store();
-    if store.subscription_store().is_some() {
-        rig.append([event("1@south")], at(0)).await;
-        let mut keyed = from(&[("south", "1")], &["h"]);
-        assert_eq!(taken(store.append_alone(&keyed).await), [0]);
-        keyed.events[0].envelope.key = event("1").key("k").envelope.key;
-        assert_eq!(taken(store.append_alone(&keyed).await), [0]);
-        let batch = from(&[("south", "0"), ("south", "1")], &["h"]);
-        assert_eq!(taken(store.append_alone(&batch).await), [1]);
-        assert_eq!(rig.statistics(at(0)).await.pending, 1);
-    }
+
+    rig.append([event("1@south")], at(0)).await;
+    let mut keyed = from(&[("south", "1")], &["h"]);
+    assert_eq!(taken(store.parts().outbox.append_alone(&keyed).await), [0]);
+    keyed.events[0].envelope.key = event("1").key("k").envelope.key;
+    assert_eq!(taken(store.parts().outbox.append_alone(&keyed).await), [0]);
+    let batch = from(&[("south", "0"), ("south", "1")], &["h"]);
+    assert_eq!(taken(store.parts().outbox.append_alone(&batch).await), [1]);
+    assert_eq!(rig.statistics(at(0)).await.pending, 1);
     rig.close().await;
 }
 

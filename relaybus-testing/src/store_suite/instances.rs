@@ -31,7 +31,7 @@ pub async fn setup_is_idempotent<F: StoreFactory>(f: &F) {
         setup.await.expect("a setup").expect("setup");
     }
     for store in &stores {
-        store.verify().await.expect("verify");
+        store.parts().backend.verify().await.expect("verify");
     }
     assert_eq!(worker.complete(&held, at(2)).await, Settled::Applied);
     rig.close().await;
@@ -42,9 +42,9 @@ pub async fn closing_twice_is_fine<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     rig.append([event("e1")], at(0)).await;
     let store = Arc::clone(rig.store());
-    store.close().await.expect("close");
-    store.close().await.expect("close again");
-    store.force_close();
+    store.parts().backend.close().await.expect("close");
+    store.parts().backend.close().await.expect("close again");
+    store.parts().backend.force_close();
     rig.close().await;
 }
 
@@ -53,7 +53,7 @@ pub async fn closing_twice_is_fine<F: StoreFactory>(f: &F) {
 /// parameter.
 pub async fn a_store_describes_itself<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
-    let name = rig.store().name();
+    let name = rig.store().parts().backend.name();
     assert!(
         !name.is_empty()
             && name
@@ -61,9 +61,12 @@ pub async fn a_store_describes_itself<F: StoreFactory>(f: &F) {
                 .all(|c| c.is_ascii_lowercase() || c.is_ascii_digit() || c == '-'),
         "{name}"
     );
-    assert_eq!(rig.store().capabilities(), rig.store().capabilities());
+    assert_eq!(
+        rig.store().parts().backend.capabilities(),
+        rig.store().parts().backend.capabilities()
+    );
     assert!(
-        !rig.store().handles().is_empty(),
+        !rig.store().parts().backend.handles().is_empty(),
         "a handler could take no handle"
     );
     rig.close().await;
@@ -77,7 +80,7 @@ pub async fn several_instances_share_their_data<F: StoreFactory>(f: &F) {
     let peer = f.peer(rig.store()).await;
     assert_eq!(
         peer.is_some(),
-        rig.store().capabilities().several_processes,
+        rig.store().parts().backend.capabilities().several_processes,
         "capability and factory disagree"
     );
     if let Some(peer) = peer {
@@ -94,8 +97,8 @@ pub async fn several_instances_share_their_data<F: StoreFactory>(f: &F) {
 pub async fn a_durable_store_survives_its_instance<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     rig.append([event("e1"), event("e2").key("k")], at(0)).await;
-    let capabilities = rig.store().capabilities();
-    rig.store().close().await.expect("close");
+    let capabilities = rig.store().parts().backend.capabilities();
+    rig.store().parts().backend.close().await.expect("close");
     if capabilities.durable && capabilities.several_processes {
         let reopened = Arc::new(
             f.peer(rig.store())
@@ -109,7 +112,9 @@ pub async fn a_durable_store_survives_its_instance<F: StoreFactory>(f: &F) {
         // The weaker behaviour: what is opened next knows nothing of it.
         let next = Arc::new(f.create().await);
         assert!(
-            next.list_deliveries(&DeliveryQuery::all(), at(1))
+            next.parts()
+                .admin
+                .list_deliveries(&DeliveryQuery::all(), at(1))
                 .await
                 .unwrap()
                 .deliveries
@@ -133,8 +138,8 @@ pub async fn a_watch_reports_commits<F: StoreFactory>(f: &F) {
         move || signal.notify_one()
     });
     let kept = Arc::downgrade(&wake);
-    let guard = rig.store().watch(wake).await.expect("watch");
-    let reports = rig.store().capabilities().reports_commits;
+    let guard = rig.store().parts().outbox.watch(wake).await.expect("watch");
+    let reports = rig.store().parts().backend.capabilities().reports_commits;
     assert!(
         guard.is_some() || !reports,
         "a store that reports commits has a watch"
@@ -180,8 +185,8 @@ pub async fn a_commit_wakes_once_or_not_at_all<F: StoreFactory>(f: &F) {
         let count = Arc::clone(&count);
         move || _ = count.fetch_add(1, Ordering::SeqCst)
     });
-    let guard = store.watch(wake).await.expect("watch");
-    if !store.capabilities().reports_commits {
+    let guard = store.parts().outbox.watch(wake).await.expect("watch");
+    if !store.parts().backend.capabilities().reports_commits {
         return rig.close().await;
     }
     let transaction = async |draft: Option<Draft>| {

@@ -60,7 +60,13 @@ pub async fn a_session_that_is_known_to_live_is_not_taken_over<F: StoreFactory>(
     let rig = Rig::open(f).await;
     let living = [format!("worker-{:032x}", fastrand::u128(..))];
     let request = SessionRequest::new(&living[0], vec![handler("h")], LEASE, at(1));
-    let _paused = rig.store().open_session(&request).await.expect("a session");
+    let _paused = rig
+        .store()
+        .parts()
+        .outbox
+        .open_session(&request)
+        .await
+        .expect("a session");
     let mut first_back = rig.worker(&["other"], after_the_lease()).await;
     for (living, expected) in [(&living[..], 0), (&[], 1)] {
         let mut sweep = TurnRequest::new(after_the_lease());
@@ -126,16 +132,17 @@ pub async fn a_worker_that_lost_its_session_changes_nothing<F: StoreFactory>(f: 
     );
     for old in &old {
         let settlement = Settlement::new(old.lease.clone(), again(now));
-        match rig
-            .store()
-            .settle(stalled.session(), &[settlement], now)
-            .await
-        {
+        match stalled.session().settle(&[settlement], now).await {
             Ok(answers) => assert_eq!(answers, [Settled::Lost]),
             Err(error) => assert!(matches!(error, Error::SessionLost), "{error:?}"),
         }
         assert_eq!(
-            rig.store().inspect(&old.lease).await.unwrap(),
+            rig.store()
+                .parts()
+                .outbox
+                .inspect(&old.lease)
+                .await
+                .unwrap(),
             LeaseState::Lost
         );
     }
@@ -480,7 +487,12 @@ pub async fn leases_of_a_closed_session_are_fenced<F: StoreFactory>(f: &F) {
     let new = heir.claim_all(2, at(3)).await;
     for old in &old {
         assert_eq!(
-            rig.store().inspect(&old.lease).await.unwrap(),
+            rig.store()
+                .parts()
+                .outbox
+                .inspect(&old.lease)
+                .await
+                .unwrap(),
             LeaseState::Lost
         );
         assert_eq!(heir.complete(old, at(4)).await, Settled::Lost);

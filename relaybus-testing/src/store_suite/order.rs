@@ -156,6 +156,7 @@ pub async fn a_requeued_head_goes_before_waiting_followers<F: StoreFactory>(f: &
     worker.settle(&head.lease, buried(), at(2)).await;
     assert_eq!(
         rig.store()
+            .parts()
             .requeue(&[head.lease.delivery_id()], at(3))
             .await
             .unwrap(),
@@ -177,6 +178,7 @@ pub async fn a_requeued_head_waits_for_a_running_follower<F: StoreFactory>(f: &F
     let follower = worker.claim_event("e2", at(3)).await;
     assert_eq!(
         rig.store()
+            .parts()
             .requeue(&[head.lease.delivery_id()], at(4))
             .await
             .unwrap(),
@@ -200,6 +202,7 @@ pub async fn a_failed_follower_waits_for_a_requeued_head<F: StoreFactory>(f: &F)
     worker.settle(&head.lease, buried(), at(2)).await;
     let follower = worker.claim_event("e2", at(3)).await;
     rig.store()
+        .parts()
         .requeue(&[head.lease.delivery_id()], at(4))
         .await
         .unwrap();
@@ -328,7 +331,7 @@ pub async fn requeued_deliveries_run_in_their_order<F: StoreFactory>(f: &F) {
         .map(|id| DeliveryId::new(handler("h"), relaybus::event::EventId::new(id).unwrap()))
         .into();
     assert_eq!(
-        rig.store().requeue(&wanted, at(2)).await.unwrap(),
+        rig.store().parts().requeue(&wanted, at(2)).await.unwrap(),
         [Requeued::Requeued; 3]
     );
     assert_eq!(ids(&worker.drain(at(3)).await), ["e1", "e2", "e3", "e4"]);
@@ -407,7 +410,16 @@ pub async fn a_joined_delivery_takes_the_last_place_of_its_key<F: StoreFactory>(
     worker.expect_nothing(at(12)).await;
     let mut purge = PurgeRequest::new(100);
     purge.completed_before = Some(at(1_000_000));
-    assert_eq!(rig.store().purge(&purge).await.unwrap().events, 0);
+    assert_eq!(
+        rig.store()
+            .parts()
+            .retention
+            .purge(&purge)
+            .await
+            .unwrap()
+            .events,
+        0
+    );
 
     for expected in ["e1", "delayed", "e2"] {
         let claimed = worker.claim_all(2, at(20)).await;
@@ -493,6 +505,7 @@ pub async fn an_event_outside_the_order_stays_outside<F: StoreFactory>(f: &F) {
     let id = loose.lease.delivery_id();
     assert_eq!(
         rig.store()
+            .parts()
             .requeue(std::slice::from_ref(&id), at(3))
             .await
             .unwrap(),
@@ -500,6 +513,7 @@ pub async fn an_event_outside_the_order_stays_outside<F: StoreFactory>(f: &F) {
     );
     assert_eq!(
         rig.store()
+            .parts()
             .requeue(std::slice::from_ref(&id), at(3))
             .await
             .unwrap(),

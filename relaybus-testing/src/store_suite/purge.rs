@@ -33,7 +33,7 @@ fn dead_before(cutoff: Timestamp, limit: usize) -> PurgeRequest {
 async fn purge_all<S: EventStore>(store: &S, request: &PurgeRequest) -> Purged {
     let mut sum = Purged::default();
     for _ in 0..1_000 {
-        let purged = store.purge(request).await.expect("purge");
+        let purged = store.parts().retention.purge(request).await.expect("purge");
         sum.events += purged.events;
         sum.dead += purged.dead;
         sum.records += purged.records;
@@ -304,6 +304,8 @@ pub async fn a_purge_works_in_steps<F: StoreFactory>(f: &F) {
     loop {
         let purged = rig
             .store()
+            .parts()
+            .retention
             .purge(&completed_before(day(10), LIMIT))
             .await
             .expect("purge");
@@ -363,6 +365,8 @@ pub async fn a_purge_loses_no_added_handler<F: StoreFactory>(f: &F) {
             let store = rig.store().clone();
             async move {
                 store
+                    .parts()
+                    .retention
                     .purge(&completed_before(day(10), 1_000))
                     .await
                     .expect("purge")

@@ -28,7 +28,7 @@ pub async fn only_dead_deliveries_are_requeued<F: StoreFactory>(f: &F) {
         delivery("h", "never"),
         delivery("i", "dead"),
     ];
-    let answers = rig.store().requeue(&wanted, at(3)).await.unwrap();
+    let answers = rig.store().parts().requeue(&wanted, at(3)).await.unwrap();
     assert_eq!(
         answers,
         [
@@ -40,7 +40,7 @@ pub async fn only_dead_deliveries_are_requeued<F: StoreFactory>(f: &F) {
             Requeued::Unknown,
         ]
     );
-    assert_eq!(rig.store().requeue(&[], at(3)).await.unwrap(), []);
+    assert_eq!(rig.store().parts().requeue(&[], at(3)).await.unwrap(), []);
     let waits = rig
         .delivery("h", "waits", at(3))
         .await
@@ -77,6 +77,7 @@ pub async fn a_requeued_delivery_starts_over<F: StoreFactory>(f: &F) {
     );
     assert_eq!(
         rig.store()
+            .parts()
             .requeue(&[delivery("h", "e1")], at(50))
             .await
             .unwrap(),
@@ -109,7 +110,7 @@ pub async fn a_repeated_id_is_requeued_once<F: StoreFactory>(f: &F) {
     worker.settle(&dead.lease, buried(), at(2)).await;
     let twice: [DeliveryId; 2] = [delivery("h", "e1"), delivery("h", "e1")];
     assert_eq!(
-        rig.store().requeue(&twice, at(3)).await.unwrap(),
+        rig.store().parts().requeue(&twice, at(3)).await.unwrap(),
         [Requeued::Requeued, Requeued::NotDead]
     );
     assert_eq!(ids(&worker.drain(at(4)).await), ["e1"]);
@@ -125,6 +126,7 @@ pub async fn requeueing_twice_changes_nothing<F: StoreFactory>(f: &F) {
     worker.settle(&dead.lease, buried(), at(2)).await;
     assert_eq!(
         rig.store()
+            .parts()
             .requeue(&[delivery("h", "e1")], at(3))
             .await
             .unwrap(),
@@ -132,6 +134,7 @@ pub async fn requeueing_twice_changes_nothing<F: StoreFactory>(f: &F) {
     );
     assert_eq!(
         rig.store()
+            .parts()
             .requeue(&[delivery("h", "e1")], at(4))
             .await
             .unwrap(),
@@ -140,6 +143,7 @@ pub async fn requeueing_twice_changes_nothing<F: StoreFactory>(f: &F) {
     let running = worker.claim_event("e1", at(5)).await;
     assert_eq!(
         rig.store()
+            .parts()
             .requeue(&[delivery("h", "e1")], at(6))
             .await
             .unwrap(),
@@ -148,6 +152,7 @@ pub async fn requeueing_twice_changes_nothing<F: StoreFactory>(f: &F) {
     assert_eq!(worker.complete(&running, at(7)).await, Settled::Applied);
     assert_eq!(
         rig.store()
+            .parts()
             .requeue(&[delivery("h", "e1")], at(8))
             .await
             .unwrap(),

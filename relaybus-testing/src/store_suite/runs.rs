@@ -243,7 +243,12 @@ pub async fn tokens_of_the_rest_end<F: StoreFactory>(f: &F) {
             Settled::Lost
         );
         assert_eq!(
-            rig.store().inspect(&stale.lease).await.unwrap(),
+            rig.store()
+                .parts()
+                .outbox
+                .inspect(&stale.lease)
+                .await
+                .unwrap(),
             LeaseState::Lost
         );
     }
@@ -436,6 +441,7 @@ pub async fn a_requeue_waits_for_a_run<F: StoreFactory>(f: &F) {
     let run = worker.claim_run(2, &["e1", "e2"], at(2)).await;
     assert_eq!(
         rig.store()
+            .parts()
             .requeue(&[dead.lease.delivery_id()], at(3))
             .await
             .unwrap(),

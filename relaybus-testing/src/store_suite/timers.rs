@@ -15,7 +15,7 @@ use super::kit::{Rig, at, begin};
 async fn open<F: StoreFactory>(factory: &F) -> Option<Rig<'_, F>> {
     let rig = Rig::open(factory).await;
     let store: &F::Store = rig.store();
-    if store.capabilities().timers {
+    if store.parts().backend.capabilities().timers {
         return Some(rig);
     }
     let mut transaction = begin(store).await;
@@ -24,7 +24,11 @@ async fn open<F: StoreFactory>(factory: &F) -> Option<Rig<'_, F>> {
         .await;
     let taken = store.take_timers(transaction.handle(), &["t"], at(0)).await;
     transaction.commit().await.unwrap();
-    let listed = store.list_timers(&TimerQuery::new(at(0), 1)).await;
+    let listed = store
+        .parts()
+        .outbox
+        .list_timers(&TimerQuery::new(at(0), 1))
+        .await;
     for error in [put.unwrap_err(), taken.unwrap_err(), listed.unwrap_err()] {
         assert_eq!(error.code(), "RELAYBUS_CONFIGURATION", "{error}");
     }
@@ -79,6 +83,8 @@ async fn take<S: EventStore>(store: &S, names: &[&str], now: i64) -> Result<Vec<
 
 async fn all<S: EventStore>(store: &S) -> Vec<StoredTimer> {
     store
+        .parts()
+        .outbox
         .list_timers(&TimerQuery::new(Timestamp::MAX, 100))
         .await
         .unwrap()
@@ -220,6 +226,8 @@ pub async fn timers_are_paged_by_due_time_and_name<F: StoreFactory>(factory: &F)
     put(store, set("!", "x", 3)).await;
     let (mut query, mut listed) = (TimerQuery::new(at(2), 3), Vec::<String>::new());
     while let [.., last] = &store
+        .parts()
+        .outbox
         .list_timers(&query)
         .await
         .inspect(|page| listed.extend(page.iter().map(|one| one.name.clone())))
@@ -312,7 +320,7 @@ pub async fn a_take_never_waits_for_a_timer<F: StoreFactory>(factory: &F) {
         .await
         .unwrap();
     // With a single writer, a second transaction cannot even begin.
-    if store.capabilities().concurrent_writers {
+    if store.parts().backend.capabilities().concurrent_writers {
         for held in ["cancelled", "taken"] {
             match take(store, &[held], 0).await {
                 Err(Error::SerializationFailure { .. }) => {}

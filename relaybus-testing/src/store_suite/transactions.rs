@@ -106,14 +106,22 @@ pub async fn an_uncommitted_append_is_invisible<F: StoreFactory>(f: &F) {
     assert_eq!(rig.statistics(at(1)).await.pending, 0);
     assert!(
         other
+            .parts()
+            .admin
             .list_deliveries(&DeliveryQuery::all(), at(1))
             .await
             .unwrap()
             .deliveries
             .is_empty()
     );
-    assert!(other.backlog().await.unwrap().is_empty());
-    if rig.store().capabilities().concurrent_writers {
+    assert!(other.parts().admin.backlog().await.unwrap().is_empty());
+    if rig
+        .store()
+        .parts()
+        .backend
+        .capabilities()
+        .concurrent_writers
+    {
         worker.expect_nothing(at(1)).await;
     }
     tx.commit().await.expect("commit");
@@ -147,7 +155,7 @@ pub async fn a_late_commit_is_found<F: StoreFactory>(f: &F) {
             .await
         }
     });
-    if store.capabilities().concurrent_writers {
+    if store.parts().backend.capabilities().concurrent_writers {
         young.await.expect("an append beside an open transaction");
         assert_eq!(
             sorted_ids(&worker.drain(at(6)).await),
@@ -231,7 +239,12 @@ pub async fn a_transaction_knows_its_own_ids<F: StoreFactory>(f: &F) {
 /// level instead of ignoring it.
 pub async fn isolation_levels_are_kept_or_refused<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
-    let strictest = rig.store().capabilities().strictest_isolation;
+    let strictest = rig
+        .store()
+        .parts()
+        .backend
+        .capabilities()
+        .strictest_isolation;
     let mut expected = 1;
     for level in [
         IsolationLevel::ReadCommitted,
@@ -275,7 +288,7 @@ pub async fn isolation_levels_are_kept_or_refused<F: StoreFactory>(f: &F) {
 pub async fn a_transaction_lends_what_it_has<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     let mut tx = begin(&**rig.store()).await;
-    for wanted in rig.store().handles() {
+    for wanted in rig.store().parts().backend.handles() {
         assert!(
             tx.lend(wanted.id()).is_some(),
             "`{}` is named but not lent",

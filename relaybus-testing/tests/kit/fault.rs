@@ -36,6 +36,8 @@ fn store(plan: FaultPlan) -> FaultyStore<MemoryStore> {
 async fn stored(store: &FaultyStore<MemoryStore>) -> usize {
     store
         .inner()
+        .parts()
+        .admin
         .list_deliveries(&DeliveryQuery::all(), at(0))
         .await
         .unwrap()
@@ -52,16 +54,22 @@ async fn a_failure_can_be_injected_before_or_after_a_store_call_takes_effect() {
     );
     let store = store(plan);
     let first = store
+        .parts()
+        .outbox
         .append_alone(&batch([event("e1")], at(0)))
         .await
         .unwrap_err();
     assert!(first.is_retryable());
     assert_eq!(stored(&store).await, 0);
     store
+        .parts()
+        .outbox
         .append_alone(&batch([event("e2")], at(0)))
         .await
         .unwrap();
     store
+        .parts()
+        .outbox
         .append_alone(&batch([event("e3")], at(0)))
         .await
         .unwrap_err();
@@ -107,6 +115,8 @@ async fn a_commit_can_fail_lose_its_request_or_lose_its_response() {
 async fn a_lost_claim_response_does_not_count_as_an_attempt() {
     let store = Arc::new(store(FaultPlan::new()));
     store
+        .parts()
+        .outbox
         .append_alone(&batch(
             [event("e1").key("k"), event("e2").key("k"), event("u")],
             at(0),
@@ -118,7 +128,7 @@ async fn a_lost_claim_response_does_not_count_as_an_attempt() {
     store.faults().next(Op::Turn, Fault::LoseAnswer);
     let claim = TurnRequest::new(at(1)).claiming(ClaimRequest::new(&slots, 9, 9));
     worker.send(&claim).await.unwrap_err();
-    let statistics = store.inner().statistics(at(1)).await.unwrap();
+    let statistics = store.inner().parts().statistics(at(1)).await.unwrap();
     assert_eq!(statistics.pending, 0, "the store did claim");
     let mut done = worker.drain(at(2)).await;
     done.sort_by(|a, b| a.event.id.cmp(&b.event.id));
@@ -130,6 +140,8 @@ async fn a_lost_claim_response_does_not_count_as_an_attempt() {
 async fn a_completion_applies_even_if_its_response_is_lost() {
     let store = Arc::new(store(FaultPlan::new()));
     store
+        .parts()
+        .outbox
         .append_alone(&batch([event("e1")], at(0)))
         .await
         .unwrap();
@@ -142,7 +154,7 @@ async fn a_completion_applies_even_if_its_response_is_lost() {
         .await
         .unwrap_err();
     assert_eq!(
-        store.inspect(&claimed.lease).await.unwrap(),
+        store.parts().outbox.inspect(&claimed.lease).await.unwrap(),
         LeaseState::Gone
     );
     assert_eq!(worker.complete(&claimed, at(2)).await, Settled::Gone);
@@ -157,11 +169,11 @@ async fn injected_delays_and_hangs_use_virtual_time() {
         .on(Op::Backlog, 3, Fault::Hang);
     let store = store(plan);
     let started = tokio::time::Instant::now();
-    store.backlog().await.unwrap();
-    store.backlog().await.unwrap();
+    store.parts().admin.backlog().await.unwrap();
+    store.parts().admin.backlog().await.unwrap();
     assert_eq!(started.elapsed(), second * 3);
     assert!(
-        tokio::time::timeout(second * 3600, store.backlog())
+        tokio::time::timeout(second * 3600, store.parts().admin.backlog())
             .await
             .is_err()
     );
@@ -171,6 +183,8 @@ async fn injected_delays_and_hangs_use_virtual_time() {
 async fn deliveries_of_a_timed_out_claim_can_be_claimed_again() {
     let store = Arc::new(store(FaultPlan::new()));
     store
+        .parts()
+        .outbox
         .append_alone(&batch([event("e1")], at(0)))
         .await
         .unwrap();
@@ -193,6 +207,8 @@ async fn an_injected_crash_makes_every_store_call_hang_without_losing_data() {
     let memory = Arc::new(MemoryStore::new());
     let store = FaultyStore::sharing(Arc::clone(&memory), FaultPlan::new());
     store
+        .parts()
+        .outbox
         .append_alone(&batch([event("e1")], at(0)))
         .await
         .unwrap();
@@ -201,7 +217,7 @@ async fn an_injected_crash_makes_every_store_call_hang_without_losing_data() {
         .next(Op::Backlog, Fault::Delay(Duration::from_secs(60)));
     let waiting = tokio::spawn({
         let store = store.clone();
-        async move { store.backlog().await }
+        async move { store.parts().admin.backlog().await }
     });
     tokio::task::yield_now().await;
     store.faults().crash();
@@ -211,7 +227,9 @@ async fn an_injected_crash_makes_every_store_call_hang_without_losing_data() {
         "a call that waited"
     );
     assert!(
-        tokio::time::timeout(hour, store.backlog()).await.is_err(),
+        tokio::time::timeout(hour, store.parts().admin.backlog())
+            .await
+            .is_err(),
         "a call that comes"
     );
     let restarted = FaultyStore::sharing(memory, FaultPlan::new());
@@ -231,8 +249,8 @@ async fn the_same_seed_injects_the_same_faults() {
             .sparing(&[Op::Inspect, Op::Statistics]);
         let store = store(plan);
         for _ in 0..100 {
-            let _ = store.backlog().await;
-            store.statistics(at(0)).await.expect("spared");
+            let _ = store.parts().admin.backlog().await;
+            store.parts().statistics(at(0)).await.expect("spared");
         }
         store.faults().met()
     };
@@ -263,7 +281,7 @@ async fn transactions_work_through_a_type_erased_faulty_store() {
     let store = store(FaultPlan::new());
     let erased = AnyStore::new(Arc::new(store.clone()));
     let mut tx = erased.begin(&TransactionOptions::default()).await.unwrap();
-    for wanted in store.handles() {
+    for wanted in store.parts().backend.handles() {
         assert!(tx.lend(wanted.id()).is_some(), "{}", wanted.name());
     }
     erased

@@ -25,6 +25,8 @@ async fn closing_a_session_sends_a_change_notification() {
     let woken: Arc<AtomicUsize> = Arc::default();
     let count: Arc<AtomicUsize> = Arc::clone(&woken);
     let guard = store
+        .parts()
+        .outbox
         .watch(Arc::new(move || _ = count.fetch_add(1, SeqCst)))
         .await
         .unwrap();
@@ -51,7 +53,7 @@ async fn a_session_cannot_complete_a_delivery_that_another_session_claimed() {
         Settled::Lost
     );
     assert_eq!(
-        store.inspect(&claimed.lease).await.unwrap(),
+        store.parts().outbox.inspect(&claimed.lease).await.unwrap(),
         LeaseState::Held
     );
 }
@@ -81,6 +83,8 @@ async fn a_claim_for_several_handlers_returns_the_oldest_delivery_first() {
 async fn a_full_last_page_has_no_cursor() {
     let store: Arc<MemoryStore> = store_with([event("a"), event("b")]).await;
     let page = store
+        .parts()
+        .admin
         .list_deliveries(&DeliveryQuery::all().limit(2), at(1))
         .await
         .unwrap();

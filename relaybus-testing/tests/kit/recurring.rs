@@ -13,7 +13,7 @@ use relaybus::bus::{RelayBusBuilder, RetentionOptions};
 use relaybus::clock::{Timestamp, VirtualClock};
 use relaybus::recurring::{CatchUp, Cron, Recurring, cron};
 use relaybus::store::operate::AdminStore;
-use relaybus::store::{EventStore, forward_store};
+use relaybus::store::{EventStore, Intercepted, Interceptor, Part};
 use relaybus::{Envelope, Event, Handler, MemoryStore, RelayBus};
 use relaybus_testing::fault::{Fault, FaultPlan, FaultyStore, Op};
 use relaybus_testing::{FakeClock, Recorder, published};
@@ -404,30 +404,6 @@ async fn slow_progress_through_missed_ticks_is_not_reported_as_a_problem() {
     assert!(published::<Due>(&bus).await.len() > 5);
 }
 
-#[tokio::test]
-async fn schedules_require_a_store_that_supports_admin_operations() {
-    struct Plain(MemoryStore);
-    impl EventStore for Plain {
-        type Family = <MemoryStore as EventStore>::Family;
-        type Transaction = <MemoryStore as EventStore>::Transaction;
-        type Session = <MemoryStore as EventStore>::Session;
-
-        fn operate(&self) -> Option<&dyn AdminStore> {
-            None
-        }
-
-        forward_store!(0, except operate);
-    }
-    let bus = RelayBus::builder(Plain(MemoryStore::new()))
-        .recurring(schedule("@daily"))
-        .build()
-        .unwrap();
-    assert_eq!(
-        bus.start().await.unwrap_err().code(),
-        "RELAYBUS_CONFIGURATION"
-    );
-}
-
 #[test]
 fn case_and_surrounding_whitespace_do_not_change_a_schedule() {
     let cron: Cron = Cron::new(" 0  9 * * *\n", " europe/berlin\r\n").unwrap();
@@ -470,23 +446,22 @@ async fn a_new_schedule_does_not_inherit_missed_ticks_from_an_expired_schedule_o
 
 #[tokio::test]
 async fn all_schedules_are_loaded_in_one_store_read_after_a_restart_or_outage() {
-    /// A store that counts calls of `operate`. The bus makes one for each read or write of schedules.
-    struct Counting(MemoryStore, AtomicUsize);
-    impl EventStore for Counting {
-        type Family = <MemoryStore as EventStore>::Family;
-        type Transaction = <MemoryStore as EventStore>::Transaction;
-        type Session = <MemoryStore as EventStore>::Session;
-
-        fn operate(&self) -> Option<&dyn AdminStore> {
-            self.1.fetch_add(1, SeqCst);
-            self.0.operate()
+    /// Counts admin calls. The bus makes one for each read or write of schedules.
+    struct Counting(AtomicUsize);
+    impl Interceptor for Counting {
+        async fn call<'a, T: Send + 'a>(
+            &'a self,
+            part: Part,
+            _: &'static str,
+            work: impl Future<Output = relaybus::Result<T>> + Send + 'a,
+        ) -> relaybus::Result<T> {
+            self.0.fetch_add((part == Part::Admin).into(), SeqCst);
+            work.await
         }
-
-        forward_store!(0, except operate);
     }
     let service = Service::new();
     let build = || {
-        let store = Counting(service.store.clone(), AtomicUsize::new(0));
+        let store = Intercepted::new(service.store.clone(), Counting(AtomicUsize::new(0)));
         let builder = RelayBus::builder(store).clock(service.clock.clone());
         (0..50)
             .map(|tenant| {
@@ -502,9 +477,9 @@ async fn all_schedules_are_loaded_in_one_store_read_after_a_restart_or_outage() 
     let bus = build();
     for time in ["01-01T03:00", "01-01T04:00"] {
         service.clock.set(at(time));
-        bus.store().1.store(0, SeqCst);
+        bus.store().0.store(0, SeqCst);
         bus.drain().await.unwrap();
-        let operations = bus.store().1.load(SeqCst);
+        let operations = bus.store().0.load(SeqCst);
         assert!((51..55).contains(&operations), "{operations} for 50 writes");
     }
 }

@@ -88,6 +88,6 @@ impl Database {
     pub(crate) async fn forget(&self) {
         let mut request = PurgeRequest::new(1000);
         request.completed_before = Some(Timestamp::MAX);
-        self.store.purge(&request).await.unwrap();
+        self.store.parts().retention.purge(&request).await.unwrap();
     }
 }

@@ -93,7 +93,7 @@ impl Admin {
             (progress.place, progress.stopped) = (None, Some(why.clone()));
             (progress.stage, progress.updated_at) = (Stage::None, self.now().await?);
             record = self
-                .step(&progress, record.steps, NextChange::Admin(NOTHING))
+                .step(&progress, record.steps, NextChange::One(NOTHING))
                 .await?;
         }
         Ok(Progress::of(&record)?.shown(&record))
@@ -139,7 +139,7 @@ impl Admin {
                     self.require_lasting_pause(&progress.action).await?;
                 }
                 if let Action::Purge { .. } = progress.action {
-                    crate::reports::purge(self.store()?, progress.updated_at).await;
+                    crate::reports::purge(self.store(), progress.updated_at).await;
                 }
                 return Ok(progress.shown(&after));
             }
@@ -153,22 +153,19 @@ impl Admin {
         steps_before: u32,
         change: NextChange,
     ) -> Result<Record> {
-        let step = |change: Change| Step {
+        let changes: Vec<(Change, Timestamp)> = match change {
+            NextChange::One(change) => vec![(change, progress.updated_at)],
+            NextChange::Each(changes) => changes,
+        };
+        let step = Step {
             plan: progress.plan.clone(),
             steps_before,
             body: ascii_json(progress),
-            change,
+            changes,
             is_last: progress.place.is_none() && progress.stage == Stage::None,
             now: progress.updated_at,
         };
-        match change {
-            NextChange::Admin(change) => self.store()?.step(&step(change)).await,
-            NextChange::Each(changes) => self.store()?.step_each(&step(NOTHING), &changes).await,
-            NextChange::Subscription(change) => {
-                let store = self.subscription_store()?;
-                store.apply_change(&step(NOTHING), &change).await
-            }
-        }
+        self.store().step(&step).await
     }
 
     /// Returns the next change, and updates `progress` to the state after that change. `changed` is the number of rows
@@ -183,9 +180,9 @@ impl Admin {
             } | Action::Backfill { .. }
         );
         if progress.planned == 0 && is_counted {
-            return Ok(NextChange::Admin(NOTHING));
+            return Ok(NextChange::One(NOTHING));
         }
-        Ok(NextChange::Admin(match progress.action.clone() {
+        Ok(NextChange::One(match progress.action.clone() {
             Action::Requeue {
                 selection, spread, ..
             } => {
@@ -202,7 +199,7 @@ impl Admin {
                 .await?
                 .map_or(NOTHING, Change::RunNow),
             Action::GiveUp { delivery } => self.pending(&delivery).await?.map_or(NOTHING, give_up),
-            Action::Deliver { delivery } => Change::Deliver(delivery),
+            Action::Deliver { delivery } => Change::deliver(delivery),
             Action::Pause(target) => Change::Pause(Pause {
                 target,
                 since: progress.at,

@@ -105,7 +105,7 @@ impl Admin {
         subscribers: &mut [Subscriber],
         since: Timestamp,
     ) -> Result {
-        let (store, mut after) = (self.subscription_store()?, None);
+        let (store, mut after) = (self.subscription_store(), None);
         loop {
             let page = store
                 .scan_events(Some(since), after.as_deref(), BATCH)
@@ -137,7 +137,7 @@ impl Admin {
         else {
             return Ok(Vec::new());
         };
-        let (store, mut owed, mut after) = (self.subscription_store()?, Vec::new(), None);
+        let (store, mut owed, mut after) = (self.subscription_store(), Vec::new(), None);
         loop {
             let page = store
                 .scan_events(Some(since), after.as_deref(), BATCH)

@@ -37,7 +37,7 @@ use crate::handler_id::HandlerId;
 use crate::reports::{HOUR, INTERVAL};
 use crate::store::operate::bodies::each_event;
 use crate::store::operate::{Change, EventSearch, Pause, PauseTarget, Record};
-use crate::store::subscriptions::{EventSummary, Subscription, SubscriptionChange};
+use crate::store::subscriptions::{EventSummary, Subscription};
 use crate::store::{MAX_PAGE, announce, stable_hash};
 
 /// The longest wait for workers to notice the pause.
@@ -190,7 +190,7 @@ impl Admin {
     pub(super) async fn backfills(&self, since: Timestamp) -> Result<Vec<Found>> {
         let (mut found, mut before): (Vec<Found>, Option<u64>) = (Vec::new(), None);
         loop {
-            let records = self.store()?.records(before, MAX_PAGE).await?;
+            let records = self.store().records(before, MAX_PAGE).await?;
             let mut is_last = records.len() < MAX_PAGE;
             for record in records {
                 before = Some(record.number);
@@ -239,7 +239,7 @@ impl Admin {
             "events with the same key run in order, and delayed events keep their due times"
                 .to_owned(),
         ]);
-        let kept_since = Records::read(self.store()?)
+        let kept_since = Records::read(self.store())
             .await?
             .agreed(plan.at)
             .completed_before(plan.at);
@@ -289,9 +289,7 @@ impl Admin {
                 progress.stage = Stage::None;
                 progress.uncounted += u64::from(progress.owns_pause);
                 if progress.owns_pause {
-                    return Ok(NextChange::Subscription(SubscriptionChange::EndPause(
-                        target,
-                    )));
+                    return Ok(NextChange::One(Change::EndPause(target)));
                 }
                 NOTHING
             }
@@ -306,14 +304,14 @@ impl Admin {
                 })
             }
         };
-        Ok(NextChange::Admin(change))
+        Ok(NextChange::One(change))
     }
 
     /// Fixes the event types, and waits until neither publishers nor workers can interfere with the scan.
     async fn prepare_scan(&self, progress: &mut Progress, handler: &HandlerId) -> Result {
         let subscriptions = self.required_subscriptions(handler).await?;
         if subscriptions.iter().any(|one| !one.is_ready) {
-            let store = self.subscription_store()?;
+            let store = self.subscription_store();
             announce(store, self.clock.as_ref()).await?;
             store.confirm_subscriptions(&subscriptions).await?;
         }
@@ -354,7 +352,7 @@ impl Admin {
         handler: &HandlerId,
         since: Option<Timestamp>,
     ) -> Result<NextChange> {
-        let store = self.subscription_store()?;
+        let store = self.subscription_store();
         let adoption = progress.adoption.as_ref();
         let from = adoption.and_then(Adoption::since);
         let page = store
@@ -403,20 +401,20 @@ impl Admin {
                         || progress.sources.iter().any(has_source))
             };
             let mut published: HashSet<EventId> = HashSet::new();
-            each_event(self.store()?, &ids, |event| {
+            each_event(self.store(), &ids, |event| {
                 published.extend(is_published(&event.envelope).then_some(event.envelope.id));
             })
             .await?;
             ids.retain(|id| published.contains(id));
         }
-        let change = SubscriptionChange::Deliver(handler.clone(), ids);
-        Ok(NextChange::Subscription(change))
+        let change = Change::Deliver(handler.clone(), ids);
+        Ok(NextChange::One(change))
     }
 
     /// The sources of the newest events that a route has had.
     pub(super) async fn publishing_sources(&self) -> Result<Vec<String>> {
         let newest = self
-            .store()?
+            .store()
             .events(EventSearch::Newest(None), SOURCE_SAMPLE)
             .await?;
         let routed = newest

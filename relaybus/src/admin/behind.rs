@@ -24,7 +24,7 @@ impl Admin {
         }
         let handler: &HandlerId = &view.queue.handler;
         let listing: Listing = Listing::Unfinished(handler.clone());
-        let mut stale: Vec<Delivery> = self.store()?.page(&listing, None, SAMPLE).await?.items;
+        let mut stale: Vec<Delivery> = self.store().page(&listing, None, SAMPLE).await?.items;
         stale.retain(|one| scene.now.since(one.due_at) > STALE);
         // Held deliveries can fill the sample. They use no slots, so full workers then indicate other waiting work.
         if stale.len() == SAMPLE && is_saturated(handler, scene) {
@@ -41,7 +41,7 @@ impl Admin {
         }
         let ids: Vec<EventId> = stale.iter().map(|one| one.id.event_id().clone()).collect();
         let mut is_unlimited = false;
-        each_event(self.store()?, &ids, |event| {
+        each_event(self.store(), &ids, |event| {
             let tenant = Scheduling::of(&event.envelope.headers).tenant;
             let mut limits = view.rate_limits.iter();
             is_unlimited |= limits.all(|limit| limit.tenant.as_deref() != tenant.as_deref());

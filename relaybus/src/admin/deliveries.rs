@@ -262,8 +262,8 @@ impl Admin {
                     limit.max(50)
                 };
                 let mut page = match &source {
-                    Source::Listing(listing) => self.store()?.page(listing, after, asked).await?,
-                    Source::Parked(handler) => self.store()?.parked(handler, after, asked).await?,
+                    Source::Listing(listing) => self.store().page(listing, after, asked).await?,
+                    Source::Parked(handler) => self.store().parked(handler, after, asked).await?,
                 };
                 let read = if page.next.is_some() {
                     asked
@@ -281,7 +281,7 @@ impl Admin {
 
     pub(super) async fn handlers_with_deliveries(&self) -> Result<Vec<HandlerId>> {
         let queues = self
-            .store()?
+            .store()
             .queues(Counting::Any, self.now().await?)
             .await?;
         let mut handlers: Vec<_> = queues.into_iter().map(|queue| queue.handler).collect();
@@ -299,7 +299,7 @@ impl Admin {
     /// This method only reads from the store, so it is safe to cancel.
     pub async fn events(&self, ids: &[EventId]) -> Result<Vec<EventView>> {
         let mut views = Vec::new();
-        each_event(self.store()?, ids, |event| views.push(self.view_of(&event))).await?;
+        each_event(self.store(), ids, |event| views.push(self.view_of(&event))).await?;
         Ok(views)
     }
 
@@ -349,7 +349,7 @@ impl Admin {
 
     /// Returns an unfinished or dead delivery, without redaction.
     pub(super) async fn located(&self, id: &DeliveryId) -> Result<Option<Delivery>> {
-        let located = self.store()?.locate(id.event_id()).await?;
+        let located = self.store().locate(id.event_id()).await?;
         Ok(located.and_then(|located| located.deliveries.into_iter().find(|one| one.id == *id)))
     }
 
@@ -365,7 +365,7 @@ impl Admin {
             }
         }
         let ids: Vec<EventId> = failed.keys().cloned().collect();
-        each_event(self.store()?, &ids, |event| {
+        each_event(self.store(), &ids, |event| {
             let secrets = self.redaction.secrets(&event.envelope);
             for delivery in failed.remove(&event.envelope.id).into_iter().flatten() {
                 self.redact_one(delivery, Some(&secrets));

@@ -89,7 +89,7 @@ impl Admin {
     }
 
     pub(super) async fn glance(&self, handler: Option<&HandlerId>) -> Result<Vec<DeadGroup>> {
-        let store = self.store()?;
+        let store = self.store();
         let mut groups: Vec<DeadGroup> = Vec::new();
         for counted in [GLANCE, CLOSER_LOOK, self.counting.limit()] {
             groups = store.dead_groups(handler, counted, KINDS).await?;
@@ -111,7 +111,7 @@ impl Admin {
             let range = DeadLetters::of(group.handler.clone())
                 .error(group.error_id)
                 .range();
-            group.count = self.store()?.count_dead(&range, self.counting).await?;
+            group.count = self.store().count_dead(&range, self.counting).await?;
         }
         Ok(group)
     }
@@ -174,7 +174,7 @@ impl Admin {
 
     /// Reads the newest dead letters of a group.
     async fn with_latest(&self, group: DeadGroup) -> Result<(DeadGroup, Vec<Delivery>)> {
-        let store = self.store()?;
+        let store = self.store();
         let range = DeadLetters::of(group.handler.clone())
             .error(group.error_id)
             .range();

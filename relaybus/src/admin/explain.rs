@@ -81,7 +81,7 @@ impl Admin {
     /// This method only reads from the store, so it is safe to cancel.
     #[doc(alias("diagnose", "troubleshoot"))]
     pub async fn explain(&self, id: &DeliveryId) -> Result<Explanation> {
-        let (event, mut others) = match self.store()?.locate(id.event_id()).await? {
+        let (event, mut others) = match self.store().locate(id.event_id()).await? {
             Some(located) => (Some(located.event), located.deliveries),
             None => (None, Vec::new()),
         };
@@ -230,7 +230,7 @@ impl Admin {
                 Count::default(),
             ));
         }
-        let chain = self.store()?.chain(delivery).await?;
+        let chain = self.store().chain(delivery).await?;
         let behind = chain.as_ref().map(|chain| chain.behind).unwrap_or_default();
         let waits = |chain: &Chain| chain.first.id != delivery.id && !delivery.is_parked;
         let Some(mut chain) = chain.filter(waits) else {
@@ -260,7 +260,7 @@ impl Admin {
         let mut why = facts.why(delivery, event);
         if let Why::Busy { ahead, .. } = &mut why {
             let line = Listing::Unfinished(delivery.id.handler().clone());
-            let line = self.store()?.page(&line, None, AHEAD).await?.items;
+            let line = self.store().page(&line, None, AHEAD).await?.items;
             let before = line.iter().take_while(|one| one.id != delivery.id);
             let found = before
                 .clone()

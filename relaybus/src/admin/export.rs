@@ -67,7 +67,7 @@ impl Export {
         if ids.is_empty() {
             return Ok(Some(Vec::new()));
         }
-        let store = admin.store()?;
+        let store = admin.store();
         let events: Vec<StoredEvent> = store.events(EventSearch::Ids(&ids), ids.len()).await?.items;
         let (mut batch, mut taken, mut bytes) = (Vec::new(), 0, 0);
         while taken < ids.len() && bytes < BYTES_AT_ONCE {

@@ -91,7 +91,7 @@ impl Admin {
     }
 
     pub(super) async fn figures_at(&self, span: Duration, now: Timestamp) -> Result<Figures> {
-        let store = self.store()?;
+        let store = self.store();
         let step = if span <= BY_MINUTES { MINUTE } else { HOUR };
         let from = floor(now.before(span.min(KEPT)).max(Timestamp::EPOCH), step);
         let until = now.after(MINUTE);
@@ -132,7 +132,7 @@ impl Admin {
     pub(super) async fn versions(&self, from: Timestamp) -> Result<Vec<VersionMark>> {
         let since = from.max(Timestamp::EPOCH)..Timestamp::MAX;
         let marks =
-            reports::read::<VersionMark>(self.store()?, ReportKind::Version, since, MAX_PAGE)
+            reports::read::<VersionMark>(self.store(), ReportKind::Version, since, MAX_PAGE)
                 .await?;
         let mut marks: Vec<_> = marks.into_iter().rev().map(|(_, mark)| mark).collect();
         let mut running = BTreeMap::new();

@@ -129,7 +129,7 @@ impl Admin {
         if after.is_none() {
             self.look_up(text, &mut found).await?;
             for event in &by_id {
-                let whole = with_body(self.store()?, event.clone()).await?;
+                let whole = with_body(self.store(), event.clone()).await?;
                 found
                     .events
                     .extend(whole.map(|event| self.view_of(&event).without_large_body()));
@@ -150,12 +150,12 @@ impl Admin {
             |event: &&StoredEvent| by_id.iter().all(|own| own.envelope.id != event.envelope.id);
         let deadline = self.clock.monotonic() + BUDGET;
         found.next = after.map(str::to_owned);
-        found.is_newest_first = self.store()?.lists_newest_first();
+        found.is_newest_first = self.store().lists_newest_first();
         loop {
             let search = EventSearch::Newest(found.next.as_deref());
-            let page = self.store()?.events(search, EVENTS_AT_ONCE).await?;
+            let page = self.store().events(search, EVENTS_AT_ONCE).await?;
             for event in page.items.iter().filter(is_new) {
-                let whole = with_body(self.store()?, event.clone()).await?;
+                let whole = with_body(self.store(), event.clone()).await?;
                 let view = whole.and_then(|event| self.matching(&event, &wanted));
                 found.events.extend(view.map(EventView::without_large_body));
             }
@@ -209,7 +209,7 @@ impl Admin {
     /// Returns the events with this id, including those from other sources that are stored under an alias. If there are
     /// none, returns the events whose id starts with it.
     async fn named_exactly(&self, text: &str) -> Result<Vec<StoredEvent>> {
-        let (store, Ok(id)) = (self.store()?, EventId::new(text)) else {
+        let (store, Ok(id)) = (self.store(), EventId::new(text)) else {
             return Ok(Vec::new());
         };
         let mut exact = store.events(EventSearch::Ids(&[id]), 1).await?.items;

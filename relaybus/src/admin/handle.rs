@@ -7,7 +7,7 @@ use futures_util::{StreamExt, TryStreamExt, stream};
 
 use super::access::Level;
 use crate::clock::{Clock, SystemClock, Timestamp};
-use crate::error::{Error, Result};
+use crate::error::Result;
 use crate::redaction::Redaction;
 use crate::store::operate::{AdminStore, Counting};
 use crate::store::subscriptions::SubscriptionStore;
@@ -115,7 +115,7 @@ impl Admin {
     /// # Cancel safety
     /// This method only reads from the store, so it is safe to cancel.
     pub async fn verify(&self) -> Result {
-        self.store.verify().await
+        self.store.backend().verify().await
     }
 
     /// Returns the current time on the clock that determines when deliveries are due: the store's server time if it
@@ -127,26 +127,16 @@ impl Admin {
     /// # Cancel safety
     /// This method only reads from the store, so it is safe to cancel.
     pub async fn now(&self) -> Result<Timestamp> {
-        let told = self.store.server_time().await?;
+        let told = self.store.outbox().server_time().await?;
         Ok(told.unwrap_or_else(|| self.clock.now()))
     }
 
-    pub(super) fn store(&self) -> Result<&dyn AdminStore> {
-        self.store.operate().ok_or_else(|| {
-            Error::configuration(format!(
-                "the store `{}` does not support admin operations: implement `EventStore::operate` for it",
-                self.store.name()
-            ))
-        })
+    pub(super) fn store(&self) -> &dyn AdminStore {
+        self.store.admin()
     }
 
-    pub(super) fn subscription_store(&self) -> Result<&dyn SubscriptionStore> {
-        self.store.subscription_store().ok_or_else(|| {
-            Error::configuration(format!(
-                "the store `{}` does not support durable subscriptions: implement `EventStore::subscription_store` for it",
-                self.store.name()
-            ))
-        })
+    pub(super) fn subscription_store(&self) -> &dyn SubscriptionStore {
+        self.store.subscriptions()
     }
 }
 

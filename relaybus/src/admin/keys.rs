@@ -121,7 +121,7 @@ impl Admin {
 
     /// Returns the key of a running delivery, if events are waiting behind it.
     pub(super) async fn held_by_run(&self, id: &DeliveryId) -> Result<Option<HeldKey>> {
-        let located = self.store()?.locate(id.event_id()).await?;
+        let located = self.store().locate(id.event_id()).await?;
         let mut running: Vec<Delivery> = located.map(|found| found.deliveries).unwrap_or_default();
         running.retain(|one| one.id == *id && one.session.is_some());
         Ok(self
@@ -151,7 +151,7 @@ impl Admin {
     /// Returns some parked keys of a handler, and the blocked keys that have failed most often. These are rarely the
     /// next ones due.
     pub(super) async fn worst_keys(&self, queue: &Queue) -> Result<Vec<HeldKey>> {
-        let (store, mut blocking) = (self.store()?, Vec::new());
+        let (store, mut blocking) = (self.store(), Vec::new());
         if !queue.waiting.is_zero() {
             let listing = Listing::Failing(queue.handler.clone());
             blocking = store.page(&listing, None, COMPARED).await?.items;
@@ -168,7 +168,7 @@ impl Admin {
         self.redact(&mut failing).await?;
         let mut items = Vec::new();
         for first in failing {
-            if let Some(chain) = self.store()?.chain(&first).await?
+            if let Some(chain) = self.store().chain(&first).await?
                 && chain.first.id == first.id
                 && let Some(key) = first.key.clone()
             {
@@ -191,7 +191,7 @@ impl Admin {
     /// # Cancel safety
     /// This method only reads from the store, so it is safe to cancel.
     pub async fn pauses(&self) -> Result<Vec<Pause>> {
-        let mut pauses = self.store()?.pauses().await?;
+        let mut pauses = self.store().pauses().await?;
         pauses.sort_by(|one, other| one.target.cmp(&other.target));
         Ok(pauses)
     }
@@ -209,7 +209,7 @@ impl Admin {
     }
 
     pub(super) async fn rate_limits_at(&self, now: Timestamp) -> Result<Vec<RateLimit>> {
-        let mut limits = self.store()?.rate_limits().await?;
+        let mut limits = self.store().rate_limits().await?;
         limits.retain(|limit| limit.until > now);
         limits.sort();
         Ok(limits)

@@ -184,7 +184,7 @@ impl Admin {
         let Some(named) = self.event_named(text, None).await? else {
             return Ok(None);
         };
-        let Some(Located { event, deliveries }) = self.store()?.locate(&named.envelope.id).await?
+        let Some(Located { event, deliveries }) = self.store().locate(&named.envelope.id).await?
         else {
             return Ok(None);
         };

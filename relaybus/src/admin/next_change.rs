@@ -2,7 +2,6 @@
 
 use crate::clock::Timestamp;
 use crate::store::operate::Change;
-use crate::store::subscriptions::SubscriptionChange;
 
 /// A change that writes only the audit log entry.
 pub(super) const NOTHING: Change = Change::Discard(Vec::new());
@@ -10,7 +9,6 @@ pub(super) const NOTHING: Change = Change::Discard(Vec::new());
 /// The change of an action's next step.
 #[allow(clippy::large_enum_variant, reason = "there is one value at a time")]
 pub(super) enum NextChange {
-    Admin(Change),
-    Subscription(SubscriptionChange),
+    One(Change),
     Each(Vec<(Change, Timestamp)>),
 }

@@ -141,7 +141,7 @@ impl Admin {
         let queues = handlers.iter().map(|handler| &handler.queue);
         Ok(Overview {
             read_at: scene.now,
-            store: self.store()?.description(),
+            store: self.store().description(),
             services: reports
                 .clone()
                 .map(|report| report.service.clone())
@@ -216,7 +216,7 @@ impl Admin {
 
     async fn scene(&self, now: Timestamp) -> Result<(Scene, Vec<HandlerView>)> {
         let (queues, workers, pauses, rate_limits, figures) = try_join5(
-            self.store()?.queues(self.counting, now),
+            self.store().queues(self.counting, now),
             self.workers_at(now),
             self.pauses(),
             self.rate_limits_at(now),
@@ -235,7 +235,7 @@ impl Admin {
     }
 
     async fn retry_counts(&self, queue: &Queue, now: Timestamp) -> Result<RetryCounts> {
-        let (store, mut counts) = (self.store()?, RetryCounts::default());
+        let (store, mut counts) = (self.store(), RetryCounts::default());
         if !queue.later.is_zero() {
             counts.all = store
                 .count_retries(&queue.handler, now, self.counting)

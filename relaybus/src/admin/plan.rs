@@ -147,7 +147,7 @@ impl Admin {
             Action::Purge { completed, dead } => {
                 let letters = self.count_purged(*dead, at).await?;
                 plan_purge(&mut plan, *completed, *dead, letters);
-                warn_of_slack(&mut plan, *completed, self.store()?.purge_slack());
+                warn_of_slack(&mut plan, *completed, self.store().purge_slack());
             }
             Action::Unsubscribe {
                 handler,
@@ -206,7 +206,7 @@ impl Admin {
         plan.summary += &format!("{letters} of {}", selection.handler);
         if selection.error.is_some() {
             let mut newest = self
-                .store()?
+                .store()
                 .page(&Listing::Dead(selection.range()), None, 1)
                 .await?
                 .items;
@@ -340,7 +340,7 @@ impl Admin {
     }
 
     async fn plan_hand_over(&self, plan: &mut Plan, from: &HandlerId, to: &HandlerId) -> Result {
-        let queues = self.store()?.queues(self.counting, plan.at).await?;
+        let queues = self.store().queues(self.counting, plan.at).await?;
         let queue = queues.into_iter().find(|queue| queue.handler == *from);
         let queue = queue.unwrap_or_else(|| Queue::new(from.clone()));
         let count = queue.waiting + queue.later + queue.dead;

@@ -322,7 +322,7 @@ impl Admin {
     #[doc(alias("audit_log", "history"))]
     pub async fn actions(&self, before: Option<u64>, limit: usize) -> Result<Vec<ActionRecord>> {
         let records = self
-            .store()?
+            .store()
             .records(before, limit.clamp(1, MAX_PAGE))
             .await?;
         Ok(records
@@ -361,7 +361,7 @@ impl Admin {
     }
 
     pub(super) async fn record(&self, number: u64) -> Result<Record> {
-        let record = self.store()?.records(number.checked_add(1), 1).await?.pop();
+        let record = self.store().records(number.checked_add(1), 1).await?.pop();
         record
             .filter(|record| record.number == number)
             .ok_or_else(|| {

@@ -28,7 +28,7 @@ pub struct RetentionRecord {
 
 impl Admin {
     pub(super) async fn retention_at(&self, now: Timestamp) -> Result<Vec<RetentionRecord>> {
-        let records = Records::read(self.store()?).await?;
+        let records = Records::read(self.store()).await?;
         let agreed = records.agreed(now);
         let mut shown = Vec::from_iter(records.all.into_iter().map(|record| RetentionRecord {
             setting: record.setting.name(),
@@ -41,7 +41,7 @@ impl Admin {
     }
 
     pub(super) async fn plan_clear_retention(&self, plan: &mut Plan, setting: &str) -> Result {
-        let mut records = Records::read(self.store()?).await?;
+        let mut records = Records::read(self.store()).await?;
         let mut all = records.all.iter();
         let Some(index) = all.position(|record| record.setting.name() == setting) else {
             return Err(Error::configuration(format!(
@@ -64,7 +64,7 @@ impl Admin {
     }
 
     pub(super) async fn clear_retention(&self, setting: &str) -> Result {
-        let store = self.store()?;
+        let store = self.store();
         (store.delete_reports(ReportKind::Retention, ALWAYS, Some(setting))).await
     }
 }

@@ -19,7 +19,7 @@ impl Admin {
         let (until, mut count) = (now.before(age).max(Timestamp::EPOCH), 0);
         for handler in self.handlers_with_deliveries().await? {
             let parks = !self
-                .store()?
+                .store()
                 .parked(&handler, None, 1)
                 .await?
                 .items
@@ -48,7 +48,7 @@ impl Admin {
                 next: None,
             }
         } else {
-            self.store()?
+            self.store()
                 .page(&Listing::DeadInOrder(selection.range()), after, BATCH)
                 .await?
         };
@@ -62,7 +62,7 @@ impl Admin {
     pub(super) async fn count_selected(&self, selection: &DeadLetters) -> Result<u64> {
         if selection.is_its_range() {
             return Ok(self
-                .store()?
+                .store()
                 .count_dead(&selection.range(), Counting::Exact)
                 .await?
                 .number());

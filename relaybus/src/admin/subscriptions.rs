@@ -12,7 +12,7 @@ use crate::error::{Error, Result};
 use crate::event::EventType;
 use crate::handler_id::HandlerId;
 use crate::store::operate::{Change, Count, Counting, Delivery, Listing, Page};
-use crate::store::subscriptions::{Subscription, SubscriptionChange};
+use crate::store::subscriptions::Subscription;
 use crate::store::{DeliveryStatus, announce};
 
 /// What an unsubscribe action applies to.
@@ -41,10 +41,7 @@ impl Admin {
     /// # Cancel safety
     /// This method only reads from the store, so it is safe to cancel.
     pub async fn subscriptions(&self) -> Result<Vec<Subscription>> {
-        let Ok(store) = self.subscription_store() else {
-            return Ok(Vec::new());
-        };
-        let mut all = store.subscriptions().await?;
+        let mut all = self.subscription_store().subscriptions().await?;
         all.sort_by(|one, other| {
             (&one.handler, &one.event_type).cmp(&(&other.handler, &other.event_type))
         });
@@ -128,7 +125,7 @@ impl Admin {
     /// Counts the pending deliveries and dead letters.
     async fn count_deliveries(&self, retired: Retired<'_>, plan: &Plan) -> Result<u64> {
         if retired.event_type.is_none() {
-            let queues = self.store()?.queues(Counting::Exact, plan.at).await?;
+            let queues = self.store().queues(Counting::Exact, plan.at).await?;
             let queue = queues
                 .iter()
                 .find(|queue| queue.handler == *retired.handler);
@@ -154,7 +151,7 @@ impl Admin {
         after: Option<&str>,
     ) -> Result<Page<Delivery>> {
         let listing = Listing::Unfinished(retired.handler.clone());
-        let mut page = self.store()?.page(&listing, after, BATCH).await?;
+        let mut page = self.store().page(&listing, after, BATCH).await?;
         page.items.retain(|delivery| {
             delivery.status == DeliveryStatus::Pending
                 && retired
@@ -198,9 +195,7 @@ impl Admin {
                     .pending_page(retired, progress.place.as_deref())
                     .await?;
                 progress.place = page.next;
-                return Ok(NextChange::Subscription(
-                    SubscriptionChange::DiscardPending(page.items),
-                ));
+                return Ok(NextChange::One(Change::DiscardPending(page.items)));
             }
             Stage::DiscardingDead => {
                 let page = self
@@ -222,7 +217,7 @@ impl Admin {
                 NOTHING
             }
         };
-        Ok(NextChange::Admin(change))
+        Ok(NextChange::One(change))
     }
 
     /// Returns when no publisher creates deliveries for these subscriptions any more.
@@ -231,7 +226,7 @@ impl Admin {
         handler: &HandlerId,
         event_type: Option<&EventType>,
     ) -> Result {
-        let store = self.subscription_store()?;
+        let store = self.subscription_store();
         let subscriptions = self.subscriptions_of(handler, event_type).await?;
         store.remove_subscriptions(&subscriptions).await?;
         announce(store, self.clock.as_ref()).await

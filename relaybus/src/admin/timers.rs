@@ -77,10 +77,10 @@ impl Admin {
         limit: usize,
     ) -> Result<Page<Timer>> {
         let (mut items, mut has_more): (Vec<Timer>, bool) =
-            (Vec::new(), self.store.capabilities().timers);
+            (Vec::new(), self.store.backend().capabilities().timers);
         for _ in 0..MAX_PAGES {
             if has_more && items.len() <= limit {
-                let page: Vec<StoredTimer> = self.store.list_timers(&query).await?;
+                let page: Vec<StoredTimer> = self.store.outbox().list_timers(&query).await?;
                 has_more = query.advance(&page);
                 items.extend(page.into_iter().filter_map(Timer::of));
             }
@@ -125,7 +125,7 @@ impl Admin {
         }
         let mut transaction = self
             .store
-            .begin(&self.store.capabilities().timer_transaction(None))
+            .begin(&self.store.backend().capabilities().timer_transaction(None))
             .await?;
         let was_pending: bool =
             cancel_timer(&self.store, &mut transaction, name, progress.updated_at).await?;

@@ -36,13 +36,7 @@ impl Admin {
             return Ok(());
         };
         let listing = Listing::Key(target.handler.clone(), key.clone());
-        if self
-            .store()?
-            .page(&listing, None, 1)
-            .await?
-            .items
-            .is_empty()
-        {
+        if self.store().page(&listing, None, 1).await?.items.is_empty() {
             plan.warnings.push(
                 "No delivery with exactly this key is pending at the moment: check its spelling"
                     .into(),
@@ -76,11 +70,11 @@ impl Admin {
                     Some(key) => Listing::Key(handler.clone(), key.clone()),
                     None => Listing::Unfinished(handler.clone()),
                 };
-                self.store()?.page(&listing, None, DEFAULT_PAGE).await?
+                self.store().page(&listing, None, DEFAULT_PAGE).await?
             }
             Action::RunNow { delivery } => {
                 let items = self
-                    .store()?
+                    .store()
                     .locate_deliveries(std::slice::from_ref(delivery))
                     .await?;
                 Page { items, next: None }
@@ -237,7 +231,7 @@ impl Admin {
     ) -> Result<u64> {
         let mut count: u64 = 0;
         for ids in ids.chunks(EVENTS_AT_ONCE) {
-            let events = self.store()?.events(EventSearch::Ids(ids), ids.len());
+            let events = self.store().events(EventSearch::Ids(ids), ids.len());
             count += events.await?.items.into_iter().filter(&counts).count() as u64;
         }
         Ok(count)
@@ -252,7 +246,7 @@ impl Admin {
     ) -> Result {
         let mut after = None;
         for _ in 0..COUNTED / BATCH as u64 {
-            let page = self.store()?.page(listing, after.as_deref(), BATCH).await?;
+            let page = self.store().page(listing, after.as_deref(), BATCH).await?;
             after = page.next;
             if !page.items.into_iter().all(&mut goes_on) || after.is_none() {
                 break;

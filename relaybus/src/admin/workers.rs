@@ -157,7 +157,7 @@ impl Admin {
 
     pub(super) async fn workers_at(&self, now: Timestamp) -> Result<Vec<Worker>> {
         let steady = Timestamp::EPOCH.after(self.clock.monotonic());
-        let sessions = self.store()?.sessions(now, steady).await?;
+        let sessions = self.store().sessions(now, steady).await?;
         let reported = self
             .reported(ReportKind::Worker, MAX_PAGE)
             .await?
@@ -190,7 +190,7 @@ impl Admin {
     }
 
     async fn reported(&self, kind: ReportKind, limit: usize) -> Result<Vec<Worker>> {
-        let reports = reports::read::<WorkerReport>(self.store()?, kind, ALWAYS, limit).await?;
+        let reports = reports::read::<WorkerReport>(self.store(), kind, ALWAYS, limit).await?;
         Ok(reports
             .into_iter()
             .map(|(_, report)| Worker::of(report.id.clone(), Some(report)))

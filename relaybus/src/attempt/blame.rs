@@ -22,7 +22,7 @@ use crate::escaped::Escaped;
 use crate::event::TENANT_HEADER;
 use crate::observe::log_attempt;
 use crate::panics::guarded_sync;
-use crate::store::{Claimed, EventStore, LeftSavepoint};
+use crate::store::{Claimed, LeftSavepoint};
 
 /// What the end of a call means for its deliveries.
 pub(super) enum Effect {
@@ -80,12 +80,13 @@ pub(super) fn effect(
         Ending::Failed(_)
             if progress.may_have_written
                 && (batching.is_one_call
-                    || !engine.store.capabilities().protects_shared_writes) =>
+                    || !engine.store.backend().capabilities().protects_shared_writes) =>
         {
             Effect::Ends(given)
         }
         Ending::Failed(Error::TransactionEnded { .. })
-            if !batching.is_one_call && !engine.store.capabilities().rejects_stray_writes =>
+            if !batching.is_one_call
+                && !engine.store.backend().capabilities().rejects_stray_writes =>
         {
             batching.stop_sharing(engine.clock.monotonic());
             log_attempt!(

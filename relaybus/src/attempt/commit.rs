@@ -80,7 +80,7 @@ async fn resolve(
 /// Returns `Gone` only if every delivery is gone. A single one proves no commit, because an operator may have removed it.
 async fn inspect(engine: &Engine, completed: &[Completed]) -> Result<LeaseState> {
     for one in completed {
-        match engine.store.inspect(&one.lease).await? {
+        match engine.store.outbox().inspect(&one.lease).await? {
             LeaseState::Gone => {}
             state => return Ok(state),
         }

@@ -7,7 +7,7 @@ use crate::cancel::CancelSource;
 use crate::error::{Error, ErrorInfo, Steering, Wait, causes};
 use crate::observe::AttemptInfo;
 use crate::panics::{dropped, guarded_sync};
-use crate::store::{AnyStore, Claimed, EventStore, StoreFault};
+use crate::store::{AnyStore, Claimed, StoreFault};
 
 /// How an attempt ended. `F` describes a failure: it is the error itself inside the slot, and a [`Failure`] summary
 /// outside it.
@@ -226,10 +226,14 @@ pub(super) fn fault_of(error: &Error, store: &AnyStore) -> Option<StoreFault> {
             // A write that the store rejected after an early end is the handler's fault.
             let has_ended = matches!(error, Error::TransactionEnded { .. });
             return store
+                .backend()
                 .fault_in(cause)
                 .filter(|fault| !(has_ended && *fault == StoreFault::Broken));
         }
-        match cause.source().and_then(|source| store.fault_in(source)) {
+        match cause
+            .source()
+            .and_then(|source| store.backend().fault_in(source))
+        {
             Some(StoreFault::Aborted) => Some(StoreFault::Aborted),
             _ => Some(StoreFault::Conflict),
         }

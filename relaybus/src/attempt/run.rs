@@ -22,7 +22,7 @@ use super::{reports, secrets, send, transactional};
 use crate::engine::Kind;
 use crate::error::{Error, ErrorInfo, Wait};
 use crate::panics::{dropped, guarded_sync, panicked};
-use crate::store::{Claimed, DeliveryId, EventStore};
+use crate::store::{Claimed, DeliveryId};
 use crate::trace;
 
 /// How long a delivery is postponed when only another version of its handler can take its event.
@@ -109,7 +109,7 @@ impl Runner<'_> {
             self.spec.id.clone(),
             claimed.event.id.clone(),
         )];
-        let store = self.engine.store.operate()?;
+        let store = self.engine.store.admin();
         let found = tokio::select! {
             biased;
             found = store.locate_deliveries(&ids) => found.ok()?,

@@ -178,10 +178,8 @@ async fn read_backlog(engine: &Engine) -> Result {
     let (statistics, oldest_age) = engine.statistics().await?;
     let reading = current_reading(engine).await?;
     let mut rate_limits = Vec::new();
-    if engine.store.capabilities().scheduling
-        && let Some(admin) = engine.store.operate()
-    {
-        rate_limits = admin.rate_limits().await?;
+    if engine.store.backend().capabilities().scheduling {
+        rate_limits = engine.store.admin().rate_limits().await?;
         rate_limits.retain(|limit| limit.until > engine.now());
     }
     let report = BacklogRead {
@@ -269,7 +267,7 @@ impl Engine {
     /// How many deliveries there are, and how long the oldest due one has waited.
     pub(super) async fn statistics(&self) -> Result<(Statistics, Duration)> {
         let now = self.asked_now().await?;
-        let statistics = self.store.statistics(now).await?;
+        let statistics = self.store.parts().statistics(now).await?;
         Ok((statistics, statistics.lag(now)))
     }
 
@@ -286,7 +284,7 @@ impl Engine {
         request.dead_before = retention.dead_before(now);
         let mut total = Purged::default();
         loop {
-            let purged = self.store.purge(&request).await?;
+            let purged = self.store.retention().purge(&request).await?;
             total.events += purged.events;
             total.dead += purged.dead;
             total.records += purged.records;
@@ -298,9 +296,8 @@ impl Engine {
             self.erase_all(retention).await?;
         }
         self.record_purge(now).await;
-        if let Some(store) = self.store.operate() {
-            crate::reports::purge(store, now).await;
-        }
+
+        crate::reports::purge(self.store.admin(), now).await;
         Ok(total)
     }
 }

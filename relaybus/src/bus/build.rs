@@ -89,18 +89,18 @@ impl<S: EventStore> RelayBusBuilder<S> {
         let mut states = self.provided.clone();
         states.promise::<RelayBus>();
         states.promise::<RelayBus<S>>();
-        let mut handles = self.store.handles().to_vec();
+        let mut handles = self.store.parts().backend.handles().to_vec();
         handles.push(TypeRef::of::<AnyTransaction>());
         let around = Surroundings {
             states: &states,
             handles: &handles,
-            handle_advice: self.store.capabilities().handle_advice,
-            store: self.store.name(),
+            handle_advice: self.store.parts().backend.capabilities().handle_advice,
+            store: self.store.parts().backend.name(),
             retry: self.retry,
             timeout: self.handler_timeout,
             transports,
             durable_subscriptions: self.options.durable_subscriptions != Some(false),
-            scheduling: self.store.capabilities().scheduling,
+            scheduling: self.store.parts().backend.capabilities().scheduling,
         };
         let given = selected(std::mem::take(&mut self.given), &self.options);
         assemble(given, &self.routes, &around)
@@ -117,7 +117,7 @@ impl<S: EventStore> RelayBusBuilder<S> {
         let dispatchers = Watchers::default();
         let engine = Arc::new(Engine {
             store: AnyStore::new(store.clone()),
-            sharer: Sharer::join(store.share()),
+            sharer: Sharer::join(store.parts().share.as_ref()),
             options: self.options,
             handlers,
             subscribers: Default::default(),

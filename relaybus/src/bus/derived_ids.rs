@@ -14,9 +14,9 @@ use crate::error::{Error, Result};
 use crate::event::EventType;
 use crate::handler_id::HandlerId;
 use crate::reports::{self, WorkerReport};
+use crate::store::DEFAULT_PAGE;
 use crate::store::operate::{AdminStore, Counting, DeadRange, Listing};
 use crate::store::subscriptions::Subscription;
-use crate::store::{DEFAULT_PAGE, EventStore};
 
 pub(super) async fn check(engine: &Engine, subscriptions: &[Subscription]) -> Result {
     let is_subscribed = |id: &HandlerId| subscriptions.iter().any(|one| one.handler == *id);
@@ -24,9 +24,10 @@ pub(super) async fn check(engine: &Engine, subscriptions: &[Subscription]) -> Re
     let doubtful = Vec::from_iter(specs.filter(|spec| {
         spec.derived_in.is_some() && (!is_path(&spec.id) || !is_subscribed(&spec.id))
     }));
-    let Some(store) = engine.store.operate().filter(|_| !doubtful.is_empty()) else {
+    if doubtful.is_empty() {
         return Ok(());
-    };
+    }
+    let store = engine.store.admin();
     let workers = reports::recent_workers(store).await?;
     let queues = store.queues(Counting::Bounded, engine.now()).await?;
     let subscribed = subscriptions.iter().map(|one| &one.handler);

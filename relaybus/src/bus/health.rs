@@ -13,7 +13,7 @@ use crate::error::{Error, ErrorInfo, Result};
 use crate::event::{EventId, OrderingKey};
 use crate::handler_id::HandlerId;
 use crate::panics::lock;
-use crate::store::{DeliveryQuery, EventQuery, EventStore, Statistics};
+use crate::store::{EventQuery, EventStore, Statistics};
 use crate::task;
 
 /// The overall result of a health check.
@@ -138,7 +138,7 @@ impl Engine {
         let sent = self.clock.monotonic();
         let told = tokio::select! {
             biased;
-            told = self.store.server_time() => told,
+            told = self.store.outbox().server_time() => told,
             () = self.clock.sleep(STORE_TIMEOUT) => Err(silent()),
         };
         if let Ok(Some(told)) = told {
@@ -155,19 +155,11 @@ impl Engine {
 
     /// Makes the smallest possible read, to check whether a store that failed is working again.
     pub(super) async fn try_the_store(&self) {
-        let read = async {
-            match self.store.list_events(&EventQuery::all().limit(1)).await {
-                // A custom store does not have to implement `list_events`.
-                Err(error) if error.code() == "RELAYBUS_CONFIGURATION" => {
-                    let query = DeliveryQuery::all().limit(1);
-                    self.store.list_deliveries(&query, self.now()).await.is_ok()
-                }
-                events => events.is_ok(),
-            }
-        };
+        let query = EventQuery::all().limit(1);
+        let read = self.store.admin().list_events(&query);
         let answers = tokio::select! {
             biased;
-            answers = read => answers,
+            events = read => events.is_ok(),
             () = self.clock.sleep(STORE_TIMEOUT) => false,
         };
         if answers {
@@ -186,7 +178,7 @@ impl Engine {
                 let _guard = guard;
                 tokio::select! {
                     biased;
-                    counted = engine.store.statistics(engine.now()) => Some(counted),
+                    counted = engine.store.parts().statistics(engine.now()) => Some(counted),
                     () = engine.clock.sleep(COUNT_TIMEOUT) => None,
                 }
             });

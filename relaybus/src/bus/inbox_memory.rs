@@ -8,7 +8,7 @@ use serde_json::Value;
 use crate::clock::Timestamp;
 use crate::engine::Engine;
 use crate::envelope::Envelope;
-use crate::error::{Error, Result};
+use crate::error::Result;
 use crate::event::{EventId, EventType};
 use crate::reports::{ALWAYS, report};
 use crate::store::operate::bodies::each_event;
@@ -22,7 +22,7 @@ const MAX_POSITIONS: usize = 100_000;
 impl InboxMemory for Engine {
     fn positions<'a>(&'a self, scope: &'a str) -> BoxFuture<'a, Result<Vec<Value>>> {
         Box::pin(async move {
-            let (store, prefix) = (self.admin_store()?, hashed(scope));
+            let (store, prefix) = (self.store.admin(), hashed(scope));
             let all = (store.reports(ReportKind::Position, ALWAYS, MAX_POSITIONS)).await?;
             let own = all.iter().filter(|one| one.name.starts_with(&prefix));
             Ok(own
@@ -40,7 +40,7 @@ impl InboxMemory for Engine {
         Box::pin(async move {
             let name = hashed(scope) + &hashed(name);
             let one = report(ReportKind::Position, Timestamp::EPOCH, &name, &position);
-            (self.admin_store()?.put_reports(&[one], Existing::Replace)).await
+            (self.store.admin().put_reports(&[one], Existing::Replace)).await
         })
     }
 
@@ -56,7 +56,7 @@ impl InboxMemory for Engine {
                 .flat_map(|event| event.alias.iter().chain([&event.envelope.id]).cloned())
                 .collect();
             let mut stored: HashSet<usize> = HashSet::new();
-            each_event(self.admin_store()?, &ids, |one| {
+            each_event(self.store.admin(), &ids, |one| {
                 let is_copy = |event: &NewEvent| event.is_stored_as(&one.envelope);
                 let places = 0..accepted.len();
                 stored.extend(
@@ -76,13 +76,6 @@ impl InboxMemory for Engine {
                 };
             Ok(accepted.iter().enumerate().map(presence).collect())
         })
-    }
-}
-
-impl Engine {
-    pub(super) fn admin_store(&self) -> Result<&dyn AdminStore> {
-        let message = "the store cannot keep a transport's position: implement `AdminStore` for it";
-        (self.store.operate()).ok_or_else(|| Error::store(message, None))
     }
 }
 

@@ -290,18 +290,16 @@ impl Lifecycle {
         if engine.options.setup_store {
             engine.store.setup().await?;
         } else {
-            engine.store.verify().await?;
+            engine.store.backend().verify().await?;
         }
-        self.check_global_limits()?;
         engine.asked_now().await?;
         engine.reload_subscriptions().await?;
         self.warn().await?;
         let first_purge = Box::pin(engine.announce_retention()).await;
-        if let Some(store) = engine.store.subscription_store() {
-            let handlers = Vec::from_iter(engine.handlers.by_id.keys().cloned());
-            // The first publish or session repeats this, and reports the error.
-            drop(store.prepare_handlers(&handlers).await);
-        }
+        let store = engine.store.subscriptions();
+        let handlers = Vec::from_iter(engine.handlers.by_id.keys().cloned());
+        // The first publish or session repeats this, and reports the error.
+        drop(store.prepare_handlers(&handlers).await);
         // Before the transports: a message that arrives earlier could be discarded by an older member of the group.
         Box::pin(subscribing::subscribe(engine)).await?;
         let mut tasks: Vec<AbortOnDrop> = Vec::new();
@@ -311,7 +309,12 @@ impl Lifecycle {
         let dispatches = engine.options.dispatcher.enabled && !engine.handlers.by_id.is_empty();
         let mut watch = None;
         if dispatches {
-            match engine.store.watch(engine.wake_dispatchers.clone()).await {
+            match engine
+                .store
+                .outbox()
+                .watch(engine.wake_dispatchers.clone())
+                .await
+            {
                 Ok(guard) => watch = guard,
                 Err(error @ Error::Configuration { .. }) => return Err(error),
                 // Without wake-ups the poll finds everything.
@@ -335,7 +338,7 @@ impl Lifecycle {
             dispatchers.extend(Assignment::of_a_bus(engine).map(start));
         }
         tasks.extend(background::start(engine, &self.dispatchers, first_purge));
-        if engine.store.capabilities().timers {
+        if engine.store.backend().capabilities().timers {
             let timers: Arc<Timers> = self.timers.clone();
             tasks.push(super::supervise::spawn(
                 engine,
@@ -363,24 +366,11 @@ impl Lifecycle {
     }
 
     async fn fire_timers(&self) -> Result {
-        if !self.engine.store.capabilities().timers {
+        if !self.engine.store.backend().capabilities().timers {
             return Ok(());
         }
         let check_open = || self.dispatchers.manual_runs.check_open();
         Box::pin(self.timers.pass(&self.engine, Some(&check_open))).await
-    }
-
-    /// Rejects global limits on a store that cannot list its sessions.
-    fn check_global_limits(&self) -> Result<()> {
-        let (store, handlers) = (&self.engine.store, &self.engine.handlers);
-        match handlers.by_id.values().find(|spec| spec.global.are_set()) {
-            Some(spec) if store.operate().is_none() => Err(Error::configuration(format!(
-                "handler `{}` has a global limit, which the store `{}` does not support: remove the limit, or implement `EventStore::operate`",
-                spec.id,
-                store.name()
-            ))),
-            _ => Ok(()),
-        }
     }
 
     /// Says in the log what looks like a mistake.
@@ -391,7 +381,7 @@ impl Lifecycle {
             warnings::warn_about_none_found(engine);
         }
         engine.warn_about_forgotten_handlers();
-        let capabilities = engine.store.capabilities();
+        let capabilities = engine.store.backend().capabilities();
         warnings::warn_about_copied_type_names(engine);
         warnings::warn_about_copied_former_names(engine);
         warnings::warn_about_connections(engine, capabilities);

@@ -9,6 +9,7 @@ impl Engine {
     pub(super) async fn list_events(&self, query: &EventQuery) -> Result<EventPage> {
         let listed = self
             .store
+            .admin()
             .list_events(&query.clone().limit(query.limit))
             .await?;
         let (mut events, mut bytes, mut last) = (Vec::new(), 0, None);
@@ -18,7 +19,7 @@ impl Engine {
             }
             last = Some(event.id.clone());
             if lacks_body(&event) {
-                let Some(whole) = read_one(self.admin_store()?, &event.id).await? else {
+                let Some(whole) = read_one(self.store.admin(), &event.id).await? else {
                     continue;
                 };
                 event = whole.envelope;

@@ -12,7 +12,6 @@ use crate::escaped::Escaped;
 use crate::event::EventType;
 use crate::handler_id::HandlerId;
 use crate::reports::{self, HOUR, MINUTE, MissedEvents};
-use crate::store::EventStore;
 use crate::store::operate::AdminStore;
 use crate::store::subscriptions::EventSummary;
 
@@ -43,9 +42,7 @@ impl MissedEventsCheck {
     }
 
     pub(super) async fn run(&mut self, engine: &Engine, admin: &dyn AdminStore) -> Result {
-        let Some(store) = engine.store.subscription_store() else {
-            return Ok(());
-        };
+        let store = engine.store.subscriptions();
         self.awaits_backfill =
             self.awaits_backfill && super::subscribing::is_backfilling(engine).await?;
         if self.awaits_backfill {

@@ -88,7 +88,7 @@ impl<S: EventStore> Clone for RelayBus<S> {
 impl<S: EventStore> std::fmt::Debug for RelayBus<S> {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("RelayBus")
-            .field("store", &self.store.name())
+            .field("store", &self.store.parts().backend.name())
             .finish_non_exhaustive()
     }
 }
@@ -350,7 +350,12 @@ impl<S: EventStore> RelayBus<S> {
     ) -> BoxFuture<'a, Result<DeliveryPage>> {
         Box::pin(async move {
             let query = query.clone().limit(query.limit);
-            (self.engine.store.list_deliveries(&query, self.engine.now())).await
+            (self
+                .engine
+                .store
+                .admin()
+                .list_deliveries(&query, self.engine.now()))
+            .await
         })
     }
 
@@ -389,7 +394,12 @@ impl<S: EventStore> RelayBus<S> {
     #[doc(alias("redrive", "dead-letter queue", "dlq"))]
     pub fn requeue<'a>(&'a self, ids: &'a [DeliveryId]) -> BoxFuture<'a, Result<Vec<Requeued>>> {
         Box::pin(async move {
-            let answers = self.engine.store.requeue(ids, self.engine.now()).await?;
+            let answers = self
+                .engine
+                .store
+                .parts()
+                .requeue(ids, self.engine.now())
+                .await?;
             self.engine.committed();
             Ok(answers)
         })

@@ -17,7 +17,7 @@ use crate::event::{EventId, EventType, OrderingKey};
 use crate::handler_id::HandlerId;
 use crate::observe::{Interest, InvalidMessage, ReceiveFinished};
 use crate::panics::lock;
-use crate::store::{AppendBatch, AppendOutcome, EventStore, NewEvent};
+use crate::store::{AppendBatch, AppendOutcome, NewEvent};
 use crate::transport::memory::InboxMemory;
 use crate::transport::{Receive, ReceiveOutcome, Received};
 
@@ -91,7 +91,7 @@ impl Receive for Engine {
     }
 
     fn __memory(&self) -> Option<&dyn InboxMemory> {
-        self.store.operate().is_some().then_some(self)
+        Some(self)
     }
 }
 
@@ -290,7 +290,7 @@ impl Engine {
         let mut appending = Appending::received(self, elsewhere);
         appending.address(batch);
         let appended = loop {
-            match self.store.append_alone(batch).await {
+            match self.store.outbox().append_alone(batch).await {
                 Ok(appended) => break appending.finish(batch, appended),
                 Err(error) => appending.correct(batch, error, None).await?,
             }

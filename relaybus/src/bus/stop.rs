@@ -18,7 +18,6 @@ use crate::engine::Engine;
 use crate::error::{Error, Result};
 use crate::escaped::Escaped;
 use crate::observe::{Interest, Stage};
-use crate::store::EventStore;
 use crate::task;
 
 /// The result of a shutdown with [`RelayBus::stop`](crate::RelayBus::stop).
@@ -210,7 +209,7 @@ async fn close(lifecycle: &Arc<Lifecycle>, times: Times) -> bool {
         transport.force_close();
     }
     if engine.sharer.leave() {
-        engine.store.force_close();
+        engine.store.backend().force_close();
     }
     false
 }
@@ -231,7 +230,7 @@ async fn close_all(engine: Arc<Engine>) {
         }
     }
     if engine.sharer.leave()
-        && let Err(error) = engine.store.close().await
+        && let Err(error) = engine.store.backend().close().await
     {
         engine.observers.failure(Stage::Stop, &error);
     }

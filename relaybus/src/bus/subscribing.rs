@@ -24,15 +24,15 @@ use crate::admin::Admin;
 use crate::admin::adoption::{Adoption, Subscriber};
 use crate::clock::Timestamp;
 use crate::engine::{Engine, HandlerSpec};
-use crate::error::{Error, Result};
+use crate::error::Result;
 use crate::escaped::Escaped;
 use crate::event::{EventType, TakenType};
 use crate::handler_id::HandlerId;
 use crate::observe::Stage;
 use crate::registry::Backfill;
 use crate::reports::{self, HOUR, INTERVAL};
-use crate::store::subscriptions::{Subscription, SubscriptionStore};
-use crate::store::{EventStore, announce, announce_within};
+use crate::store::subscriptions::Subscription;
+use crate::store::{announce, announce_within};
 use crate::task::AbortOnDrop;
 
 /// Allows for the error in the bus's estimate of the store's time.
@@ -58,7 +58,7 @@ impl Manual {
 
     /// `build` cannot reach the store, so new handlers get the events since then through a backfill.
     pub(super) async fn subscribe(&self, engine: &Engine) -> Result {
-        let store = subscription_store(engine)?;
+        let store = engine.store.subscriptions();
         let mut registered_at = self.registered_at.lock().await;
         match *registered_at {
             Some(at) if engine.clock.monotonic().saturating_sub(at) < INTERVAL => return Ok(()),
@@ -78,12 +78,11 @@ impl Manual {
                 register(engine, Some(since)).await?;
             }
         }
-        if engine.store.operate().is_some() {
-            let handlers: Vec<HandlerId> = engine.handlers.by_id.keys().cloned().collect();
-            admin(engine)
-                .continue_backfills(&handlers, engine.worker_id())
-                .await?;
-        }
+
+        let handlers: Vec<HandlerId> = engine.handlers.by_id.keys().cloned().collect();
+        admin(engine)
+            .continue_backfills(&handlers, engine.worker_id())
+            .await?;
         *registered_at = Some(engine.clock.monotonic());
         Ok(())
     }
@@ -122,8 +121,7 @@ pub(super) fn start(engine: &Arc<Engine>) -> Vec<AbortOnDrop> {
 /// Whether the backfill task has work left.
 pub(super) async fn is_backfilling(engine: &Engine) -> Result<bool> {
     let handlers = Vec::from_iter(engine.handlers.by_id.keys().cloned());
-    let has_task = subscribes_at_start(engine) && engine.store.operate().is_some();
-    Ok(has_task && admin(engine).is_backfilling(&handlers).await?)
+    Ok(subscribes_at_start(engine) && admin(engine).is_backfilling(&handlers).await?)
 }
 
 fn is_subscribing(engine: &Engine) -> bool {
@@ -142,7 +140,7 @@ pub(super) fn subscribes_at_start(engine: &Engine) -> bool {
 /// Registers the subscriptions that are missing or not ready, and records that this bus has been seen. New handlers
 /// also get the events that were stored since `built_at`.
 async fn register(engine: &Engine, built_at: Option<Timestamp>) -> Result {
-    let store = subscription_store(engine)?;
+    let store = engine.store.subscriptions();
     let stored = &engine.reload_subscriptions().await?.subscriptions;
     let find = |wanted: &Subscription| stored.iter().find(|stored| stored.is_same(wanted));
     let wanted = subscriptions_of(engine);
@@ -174,13 +172,11 @@ async fn take_effect(
     built_at: Option<Timestamp>,
 ) -> Result<bool> {
     let (store, clock, admin) = (
-        subscription_store(engine)?,
+        engine.store.subscriptions(),
         engine.clock.as_ref(),
         admin(engine),
     );
-    let Some(operate) = engine.store.operate() else {
-        return announce(store, clock).await.map(|()| true);
-    };
+    let operate = engine.store.admin();
     let covered = admin.awaiting_scan(unready).await?;
     let open = Vec::from_iter(unready.iter().filter(|id| !covered.contains(id)));
     if open.is_empty() && !adds {
@@ -247,15 +243,6 @@ async fn take_effect(
     Ok(open_since.is_none())
 }
 
-fn subscription_store(engine: &Engine) -> Result<&dyn SubscriptionStore> {
-    engine.store.subscription_store().ok_or_else(|| {
-        Error::configuration(format!(
-            "the {} store does not support durable subscriptions: implement `EventStore::subscription_store` for it, or set `durable_subscriptions(false)`",
-            engine.store.name()
-        ))
-    })
-}
-
 /// One subscription for each handler and each name of its event types, including former names.
 fn subscriptions_of(engine: &Engine) -> Vec<Subscription> {
     let now = engine.now();
@@ -301,7 +288,7 @@ async fn keep_alive(engine: Arc<Engine>) {
 async fn run_backfills(engine: Arc<Engine>) {
     let handlers: Vec<HandlerId> = engine.handlers.by_id.keys().cloned().collect();
     let admin = admin(&engine);
-    while engine.store.operate().is_some() {
+    loop {
         if let Err(error) = admin
             .continue_backfills(&handlers, engine.worker_id())
             .await

@@ -226,7 +226,8 @@ pub(super) fn caused_by_conflict(
     store: &impl EventStore,
 ) -> bool {
     causes(error).any(|error| {
-        Steering::of(error) == Some(Steering::Rerun) || store.is_serialization_failure(error)
+        Steering::of(error) == Some(Steering::Rerun)
+            || store.parts().backend.is_serialization_failure(error)
     })
 }
 
@@ -298,9 +299,10 @@ impl Marks {
         transaction: &mut S::Transaction,
     ) -> Self {
         Self {
-            isolated: level.map(|level| Isolated::mark(level, transaction, store.handles())),
+            isolated: level
+                .map(|level| Isolated::mark(level, transaction, store.parts().backend.handles())),
             database: StoreTransaction::database(transaction)
-                .or(store.database())
+                .or(store.parts().backend.database())
                 .cloned(),
         }
     }
@@ -344,9 +346,9 @@ async fn open<S: EventStore>(
     level: Option<IsolationLevel>,
     contended_keys: &[u64],
 ) -> Result<S::Transaction> {
-    let strictest = store.capabilities().strictest_isolation;
+    let strictest = store.parts().backend.capabilities().strictest_isolation;
     if level > strictest {
-        let name = store.name();
+        let name = store.parts().backend.name();
         return Err(Error::configuration(
             match strictest.map(IsolationLevel::as_str) {
                 Some(level) => {

@@ -28,7 +28,7 @@ use crate::error::{Error, Result};
 use crate::handler_id::HandlerId;
 use crate::panics::lock;
 use crate::store::operate::{AdminStore, Delivery, Listing};
-use crate::store::{Database, EventStore, PauseSet, RateLimits};
+use crate::store::{Database, PauseSet, RateLimits};
 
 /// The longest pause between two rounds.
 const MAX_PAUSE: Duration = Duration::from_secs(1);
@@ -43,6 +43,7 @@ impl Lifecycle {
             || self
                 .engine
                 .store
+                .backend()
                 .database()
                 .is_some_and(Database::is_around)
     }
@@ -102,10 +103,10 @@ impl Lifecycle {
         if most == Some(Remaining::Postponed) || subscribing::is_backfilling(engine).await? {
             return Ok(true);
         }
-        let store = engine.store.operate();
-        let Some(store) = store.filter(|_| most > Some(Remaining::Nothing)) else {
+        if most <= Some(Remaining::Nothing) {
             return Ok(most == Some(Remaining::Unseen));
-        };
+        }
+        let store = engine.store.admin();
         let (now, steady) = (engine.now(), engine.clock.monotonic());
         let sessions = store.sessions(now, Timestamp::EPOCH.after(steady)).await?;
         let margin = engine.now().since(now) + EXPIRY_MARGIN;

@@ -8,7 +8,7 @@ use crate::escaped::Escaped;
 use crate::event::{EventType, TakenType};
 use crate::handler_id::HandlerId;
 use crate::store::operate::Counting;
-use crate::store::{Capabilities, EventStore, HandlerBacklog};
+use crate::store::{Capabilities, HandlerBacklog};
 
 pub(super) fn log_start(engine: &Engine) {
     let specs = &engine.handlers.by_id;
@@ -16,7 +16,7 @@ pub(super) fn log_start(engine: &Engine) {
     tracing::info!(
         service = %Escaped(&engine.options.source),
         worker = engine.worker_id.get().map(Escaped).map(tracing::field::display),
-        store = %Escaped(&engine.store.name()),
+        store = %Escaped(&engine.store.backend().name()),
         handlers = specs.len() - routes,
         routes,
         "bus started"
@@ -156,9 +156,7 @@ pub(super) async fn warn_about_unknown_handlers(engine: &Engine) -> Result<()> {
 
 /// Logs the database's problems that `status` would show, such as a missing index that `setup` would have built.
 pub(super) async fn warn_about_the_database(engine: &Engine) {
-    let Some(store) = engine.store.operate() else {
-        return;
-    };
+    let store = engine.store.admin();
     // A check that fails must not prevent the start.
     let problems = store.database_problems(engine.now()).await;
     for problem in problems.unwrap_or_default() {
@@ -193,9 +191,7 @@ fn warn_about_former_route(engine: &Engine, old: &HandlerId) {
 /// Returns the handlers that have pending deliveries. Counting is bounded, so that a large backlog does not delay the
 /// start.
 async fn bounded_backlog(engine: &Engine) -> Result<Vec<HandlerBacklog>> {
-    let Some(admin) = engine.store.operate() else {
-        return engine.store.backlog().await;
-    };
+    let admin = engine.store.admin();
     let mut queues = admin.queues(Counting::Bounded, engine.now()).await?;
     queues.sort_unstable_by(|one, other| one.handler.cmp(&other.handler));
     let backlog = queues.into_iter().map(|queue| HandlerBacklog {

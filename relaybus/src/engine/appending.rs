@@ -13,7 +13,7 @@ use crate::error::{Error, Result};
 use crate::event::EventType;
 use crate::handler_id::HandlerId;
 use crate::store::subscriptions::Versioned;
-use crate::store::{AppendBatch, AppendOutcome, Appended, EventStore, NewEvent};
+use crate::store::{AppendBatch, AppendOutcome, Appended, NewEvent};
 
 /// How often one batch is corrected before its error is returned.
 const MAX_CORRECTIONS: u32 = 16;
@@ -66,8 +66,7 @@ impl<'e> Appending<'e> {
 
     fn address_from(&self, known: &Known, batch: &mut AppendBatch) {
         // A wrapper that hides the subscriptions of its inner store still passes the batch on to it.
-        let can_reload = self.engine.store.subscription_store().is_some();
-        batch.subscriptions_version = can_reload.then_some(known.version);
+        batch.subscriptions_version = Some(known.version);
         for (index, event) in batch.events.iter_mut().enumerate() {
             let event_type = &event.envelope.event_type;
             event.handlers = known.handlers_of(&self.engine.handlers, event_type, self.origin);

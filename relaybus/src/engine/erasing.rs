@@ -11,7 +11,7 @@ use tokio::sync::Notify;
 use super::{Engine, Retention};
 use crate::error::Result;
 use crate::event::EventId;
-use crate::store::{EraseRequest, EventStore};
+use crate::store::EraseRequest;
 
 /// The number of collected events at which they are erased early.
 const BATCH: usize = 10_000;
@@ -73,7 +73,11 @@ impl Engine {
     pub(crate) async fn erase_all(&self, retention: Retention) -> Result {
         let mut after: Option<String> = None;
         loop {
-            let page = self.store.unerased_events(after.as_deref()).await?;
+            let page = self
+                .store
+                .retention()
+                .unerased_events(after.as_deref())
+                .await?;
             self.erase(&page.items, retention).await?;
             after = page.next;
             if after.is_none() {
@@ -86,7 +90,7 @@ impl Engine {
         for events in events.chunks(CALL) {
             let mut request = EraseRequest::new(events);
             request.keeps_dead = !retention.erases_dead();
-            self.store.erase_payloads(&request).await?;
+            self.store.retention().erase_payloads(&request).await?;
         }
         Ok(())
     }

@@ -70,7 +70,7 @@ use crate::observe::Observers;
 use crate::panics::lock;
 use crate::retry::RetryPolicy;
 use crate::seal::Sealer;
-use crate::store::{AnyStore, EventStore, Sharer, WakeUp, Watchers};
+use crate::store::{AnyStore, Sharer, WakeUp, Watchers};
 use crate::task::Chance;
 use crate::trace::Tracer;
 use crate::transport::Transport;
@@ -152,7 +152,7 @@ impl Engine {
     /// Like [`Engine::now`], but first queries the store's time if the last reading is stale. For callers that do not
     /// receive the store's time with each dispatch cycle.
     pub(crate) async fn asked_now(&self) -> Result<Timestamp> {
-        self.now_from(async { self.store.server_time().await })
+        self.now_from(async { self.store.outbox().server_time().await })
             .await
     }
 
@@ -168,7 +168,7 @@ impl Engine {
             self.store_time.learn(sent, told, self.clock.monotonic());
         }
         if self.store_time.is_known() {
-            self.clock.__ignored_by_store(self.store.name());
+            self.clock.__ignored_by_store(self.store.backend().name());
         }
         Ok(self.now())
     }
@@ -217,7 +217,7 @@ impl Engine {
     /// Schedules a few polls after a publish in a transaction whose commit the bus cannot observe.
     pub(crate) fn look_after_commit(&self) {
         let dispatches = self.options.dispatcher.enabled && self.is_running.load(Ordering::Relaxed);
-        if dispatches && !self.store.capabilities().reports_commits {
+        if dispatches && !self.store.backend().capabilities().reports_commits {
             self.commit_polls
                 .after_publish(&self.clock, &self.dispatchers);
         }

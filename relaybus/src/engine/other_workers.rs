@@ -10,9 +10,9 @@ use crate::error::Result;
 use crate::event::EventType;
 use crate::handler_id::HandlerId;
 use crate::reports::{self, ALWAYS, MINUTE, WorkerReport, worker_of};
+use crate::store::MAX_PAGE;
 use crate::store::operate::{AdminStore, ReportKind, Session};
 use crate::store::subscriptions::Subscription;
-use crate::store::{EventStore, MAX_PAGE};
 
 /// A worker counts as running for this long after it has reported.
 const RUNNING: Duration = MINUTE;
@@ -86,9 +86,7 @@ impl Engine {
     }
 
     async fn running_workers(&self) -> Result<Vec<WorkerReport>> {
-        let Some(store) = self.store.operate() else {
-            return Ok(Vec::new());
-        };
+        let store = self.store.admin();
         let all = reports::read::<WorkerReport>(store, ReportKind::Worker, ALWAYS, MAX_PAGE);
         let (all, now) = (all.await?, self.now());
         let workers = all.into_iter().map(|(_, worker)| worker);

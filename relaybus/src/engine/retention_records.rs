@@ -12,7 +12,6 @@ use crate::error::Result;
 use crate::escaped::Escaped;
 use crate::panics::lock;
 use crate::reports::report;
-use crate::store::EventStore;
 use crate::store::operate::{Existing, Report, ReportKind};
 
 impl Engine {
@@ -26,9 +25,7 @@ impl Engine {
     /// because a role that only publishes has no access to the reports.
     pub(crate) async fn announce_retention(&self) -> Duration {
         let (now, interval) = (self.now(), self.options.retention.interval);
-        let Some(store) = self.store.operate() else {
-            return interval;
-        };
+        let store = self.store.admin();
         let mut records = match Records::read(store).await {
             Ok(records) => records,
             Err(_) => {
@@ -59,9 +56,7 @@ impl Engine {
 
     /// Writes this bus's records, at most twice per [`RENEWAL_INTERVAL`].
     pub(crate) async fn renew_retention(&self) {
-        let (Some(store), monotonic) = (self.store.operate(), self.clock.monotonic()) else {
-            return;
-        };
+        let (store, monotonic) = (self.store.admin(), self.clock.monotonic());
         let last = *lock(&self.retention.renewed_at);
         if last.is_some_and(|at| monotonic.saturating_sub(at) < RENEWAL_INTERVAL / 2) {
             return;
@@ -84,19 +79,15 @@ impl Engine {
 
     /// Reads the retention that applies now.
     pub(crate) async fn agreed_retention(&self, now: Timestamp) -> Result<Retention> {
-        let mut records = match self.store.operate() {
-            Some(store) => Records::read(store).await?,
-            None => Records::default(),
-        };
+        let mut records = Records::read(self.store.admin()).await?;
         Ok(self.agree(&mut records, now))
     }
 
     /// Ignores an error, which only makes the next `start` purge early.
     pub(crate) async fn record_purge(&self, at: Timestamp) {
-        if let Some(store) = self.store.operate() {
-            let reports = [retention_report(LAST_PURGE, &at)];
-            drop(store.put_reports(&reports, Existing::Replace).await);
-        }
+        let store = self.store.admin();
+        let reports = [retention_report(LAST_PURGE, &at)];
+        drop(store.put_reports(&reports, Existing::Replace).await);
     }
 
     fn agree(&self, records: &mut Records, now: Timestamp) -> Retention {

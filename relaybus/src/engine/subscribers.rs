@@ -8,8 +8,8 @@ use super::handlers::Handlers;
 use crate::error::Result;
 use crate::event::EventType;
 use crate::handler_id::HandlerId;
+use crate::store::AnyStore;
 use crate::store::subscriptions::{Subscription, Versioned};
-use crate::store::{AnyStore, EventStore};
 
 /// Where an event comes from. Routes get published events only, so that no event returns to its broker.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -49,9 +49,7 @@ impl Subscribers {
 
     /// Returns subscriptions that were read from the store after this call began.
     pub(crate) async fn reload(&self, store: &AnyStore, own: &Handlers) -> Result<Arc<Known>> {
-        let Some(store) = store.subscription_store() else {
-            return Ok(self.known());
-        };
+        let store = store.subscriptions();
         let started_before = self.reloads_started.load(Ordering::SeqCst);
         let _reloading = self.reloading.lock().await;
         let known = self.known();

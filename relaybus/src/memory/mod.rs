@@ -53,7 +53,7 @@
 //! | `settle` | One critical section |
 //! | `complete_in` | Buffered in the transaction; the lease is checked when the transaction commits |
 //! | `watch` | Calls the callback after the mutex is released |
-//! | `operate` | Each step is one critical section; counts are exact, and a listing scans all events |
+//! | `AdminStore` | Each step is one critical section; counts are exact, and a listing scans all events |
 //! | `server_time` | `None`: the store uses the times that the caller passes |
 
 mod admin;
@@ -85,14 +85,13 @@ use timers::Timers;
 use crate::clock::Timestamp;
 use crate::error::{Error, Result};
 use crate::event::EventId;
-use crate::store::operate::{AdminStore, Page};
-use crate::store::subscriptions::SubscriptionStore;
+use crate::store::operate::{Answer, Page};
 use crate::store::timers::{StoredTimer, TimerFound, TimerQuery, TimerWrite, unsupported};
 use crate::store::{
-    AfterCrash, AppendBatch, Appended, Capabilities, Completed, DeliveryPage, DeliveryQuery,
-    EraseRequest, EventPage, EventQuery, EventStore, Family, Lease, LeaseState, PurgeRequest,
-    Purged, SessionRequest, Settled, Settlement, TransactionOptions, Turn, TurnRequest, TypeRef,
-    Verdict, WakeUp, WatchGuard, Watchers,
+    AfterCrash, AppendBatch, Appended, Backend, Capabilities, Completed, EraseRequest, EventStore,
+    Family, Lease, LeaseState, Outbox, Parts, PurgeRequest, Purged, RetentionStore, SessionRequest,
+    Settled, Settlement, StoreSession, TransactionOptions, Turn, TurnRequest, TypeRef, Verdict,
+    WakeUp, WatchGuard, Watchers,
 };
 
 /// The handle family of the in-memory store. Its only handle type is [`MemoryTransaction`].
@@ -113,13 +112,25 @@ impl Family for Memory {
 /// # async fn main() -> Result<(), relaybus::Error> {
 /// let store = MemoryStore::new().completion_history(true);
 /// store.setup().await?;
-/// assert!(store.capabilities().completion_history);
+/// assert!(store.parts().backend.capabilities().completion_history);
 /// # Ok(())
 /// # }
 /// ```
-#[derive(Clone, Default)]
+#[derive(Clone)]
 pub struct MemoryStore {
     shared: Arc<Shared>,
+    parts: Parts,
+}
+
+impl Default for MemoryStore {
+    fn default() -> Self {
+        let shared: Arc<Shared> = Arc::default();
+        let all = Arc::new(MemoryParts {
+            shared: Arc::clone(&shared),
+        });
+        let parts = Parts::new(all.clone(), all.clone(), all.clone(), all.clone(), all);
+        Self { shared, parts }
+    }
 }
 
 impl fmt::Debug for MemoryStore {
@@ -162,7 +173,14 @@ impl MemoryStore {
         self.shared.lock().allow_in_production = true;
         self
     }
+}
 
+/// Implements all of the store's [`Parts`], because one mutex guards all of its state.
+struct MemoryParts {
+    shared: Arc<Shared>,
+}
+
+impl MemoryParts {
     fn check_environment(&self) -> Result<()> {
         let environment = std::env::var_os(ENVIRONMENT_VARIABLE);
         let is_production = environment.is_some_and(|value| value == PRODUCTION);
@@ -207,55 +225,19 @@ impl fmt::Debug for Shared {
 /// A dispatcher's session with a [`MemoryStore`]. Dropping the session without closing it simulates a crash: its
 /// deliveries stay claimed until its lease expires.
 #[derive(Debug)]
-pub struct MemorySession {
+struct MemorySession {
     shared: Arc<Shared>,
     id: i64,
     after_crash: AfterCrash,
     _liveness: Arc<()>,
 }
 
-impl MemorySession {
-    fn belongs_to(&self, shared: &Arc<Shared>) -> Result<()> {
-        if Arc::ptr_eq(&self.shared, shared) {
-            return Ok(());
-        }
-        Err(Error::configuration(
-            "this session belongs to another in-memory store: use a session only with the store that opened it",
-        ))
-    }
-}
-
 impl EventStore for MemoryStore {
     type Family = Memory;
     type Transaction = MemoryTransaction;
-    type Session = MemorySession;
 
-    fn name(&self) -> &'static str {
-        "memory"
-    }
-
-    fn capabilities(&self) -> Capabilities {
-        Capabilities {
-            completion_history: self.shared.lock().completion_history,
-            concurrent_writers: true,
-            reports_commits: true,
-            scheduling: true,
-            timers: self.shared.timers.get().is_some(),
-            ..Capabilities::none()
-        }
-    }
-
-    fn handles(&self) -> &'static [TypeRef] {
-        const HANDLES: &[TypeRef] = &[TypeRef::of::<MemoryTransaction>()];
-        HANDLES
-    }
-
-    async fn setup(&self) -> Result<()> {
-        self.check_environment()
-    }
-
-    async fn verify(&self) -> Result<()> {
-        self.check_environment()
+    fn parts(&self) -> &Parts {
+        &self.parts
     }
 
     async fn begin(&self, options: &TransactionOptions) -> Result<MemoryTransaction> {
@@ -294,78 +276,6 @@ impl EventStore for MemoryStore {
         Ok(handle.timers_of(&self.shared)?.take(names, now))
     }
 
-    async fn list_timers(&self, query: &TimerQuery) -> Result<Vec<StoredTimer>> {
-        let timers: Option<&Arc<Timers>> = self.shared.timers.get();
-        Ok(timers.ok_or_else(|| unsupported(self.name()))?.list(query))
-    }
-
-    async fn append_alone(&self, batch: &AppendBatch) -> Result<Appended> {
-        let staged: Vec<StagedEvent> = batch
-            .events
-            .iter()
-            .map(|event| StagedEvent::new(event.clone(), batch.now))
-            .collect();
-        let mut is_due = false;
-        let mut outcomes = Vec::with_capacity(staged.len());
-        let mut state = self.shared.lock();
-        state.check_version(batch)?;
-        batch.check_ids(|id| state.copy_of(id))?;
-        for event in &staged {
-            let outcome = state.append(event);
-            is_due |= event.is_due(outcome);
-            outcomes.push(outcome);
-        }
-        drop(state);
-        if is_due {
-            self.shared.watchers.wake();
-        }
-        Ok(Appended { outcomes })
-    }
-
-    async fn open_session(&self, request: &SessionRequest) -> Result<MemorySession> {
-        let liveness = Arc::new(());
-        let id = self.shared.lock().open_session(request, liveness.clone());
-        Ok(MemorySession {
-            shared: self.shared.clone(),
-            id,
-            after_crash: request.after_crash.clone(),
-            _liveness: liveness,
-        })
-    }
-
-    async fn turn(&self, session: &mut MemorySession, request: &TurnRequest<'_>) -> Result<Turn> {
-        session.belongs_to(&self.shared)?;
-        let turn = self.shared.lock().turn(session, request)?;
-        if turn.taken_over > 0 {
-            self.shared.watchers.wake();
-        }
-        Ok(turn)
-    }
-
-    async fn settle(
-        &self,
-        session: &mut MemorySession,
-        settlements: &[Settlement],
-        now: Timestamp,
-    ) -> Result<Vec<Settled>> {
-        session.belongs_to(&self.shared)?;
-        let mut state = self.shared.lock();
-        let settled: Vec<Settled> = settlements
-            .iter()
-            .map(|settlement| state.settle(session.id, settlement, now))
-            .collect();
-        drop(state);
-        // A failure is due later, and whoever buried a delivery claims what it released. Only a
-        // release hands work to others.
-        let is_release = |(settlement, settled): (&Settlement, &Settled)| {
-            settlement.verdict == Verdict::Release && *settled == Settled::Applied
-        };
-        if settlements.iter().zip(&settled).any(is_release) {
-            self.shared.watchers.wake();
-        }
-        Ok(settled)
-    }
-
     async fn complete_in(
         &self,
         transaction: &mut MemoryTransaction,
@@ -375,61 +285,160 @@ impl EventStore for MemoryStore {
         transaction.belongs_to(&self.shared)?;
         Ok(transaction.complete(completed, now))
     }
+}
 
-    async fn inspect(&self, lease: &Lease) -> Result<LeaseState> {
-        Ok(self.shared.lock().inspect(lease))
+impl Backend for MemoryParts {
+    fn name(&self) -> &'static str {
+        "memory"
     }
 
-    async fn close_session(&self, session: MemorySession, _now: Timestamp) -> Result<()> {
-        session.belongs_to(&self.shared)?;
-        let handed_back = self.shared.lock().close_session(session.id);
-        if handed_back > 0 {
-            self.shared.watchers.wake();
+    fn capabilities(&self) -> Capabilities {
+        Capabilities {
+            completion_history: self.shared.lock().completion_history,
+            concurrent_writers: true,
+            reports_commits: true,
+            scheduling: true,
+            timers: self.shared.timers.get().is_some(),
+            ..Capabilities::none()
         }
-        Ok(())
     }
 
-    async fn list_deliveries(
-        &self,
-        query: &DeliveryQuery,
-        _now: Timestamp,
-    ) -> Result<DeliveryPage> {
-        Ok(self.shared.lock().list(query))
+    fn handles(&self) -> &'static [TypeRef] {
+        const HANDLES: &[TypeRef] = &[TypeRef::of::<MemoryTransaction>()];
+        HANDLES
     }
 
-    async fn list_events(&self, query: &EventQuery) -> Result<EventPage> {
-        Ok(self.shared.lock().list_events(query))
+    fn setup(&self) -> Answer<'_, ()> {
+        Box::pin(async move { self.check_environment() })
     }
 
-    async fn purge(&self, request: &PurgeRequest) -> Result<Purged> {
-        Ok(self.shared.lock().purge(request))
+    fn verify(&self) -> Answer<'_, ()> {
+        Box::pin(async move { self.check_environment() })
     }
 
-    async fn erase_payloads(&self, request: &EraseRequest<'_>) -> Result<u64> {
-        Ok(self.shared.lock().erase_payloads(request))
-    }
-
-    async fn unerased_events(&self, after: Option<&str>) -> Result<Page<EventId>> {
-        Ok(self.shared.lock().unerased_events(after))
-    }
-
-    async fn watch(&self, wake: WakeUp) -> Result<Option<WatchGuard>> {
-        Ok(Some(self.shared.watchers.add(wake)))
-    }
-
-    fn operate(&self) -> Option<&dyn AdminStore> {
-        Some(self)
-    }
-
-    fn subscription_store(&self) -> Option<&dyn SubscriptionStore> {
-        Some(self)
-    }
-
-    async fn close(&self) -> Result<()> {
-        Ok(())
+    fn close(&self) -> Answer<'_, ()> {
+        Box::pin(async move { Ok(()) })
     }
 
     fn force_close(&self) {}
+}
+
+impl Outbox for MemoryParts {
+    fn append_alone<'a>(&'a self, batch: &'a AppendBatch) -> Answer<'a, Appended> {
+        Box::pin(async move {
+            let staged: Vec<StagedEvent> = batch
+                .events
+                .iter()
+                .map(|event| StagedEvent::new(event.clone(), batch.now))
+                .collect();
+            let mut is_due = false;
+            let mut outcomes = Vec::with_capacity(staged.len());
+            let mut state = self.shared.lock();
+            state.check_version(batch)?;
+            batch.check_ids(|id| state.copy_of(id))?;
+            for event in &staged {
+                let outcome = state.append(event);
+                is_due |= event.is_due(outcome);
+                outcomes.push(outcome);
+            }
+            drop(state);
+            if is_due {
+                self.shared.watchers.wake();
+            }
+            Ok(Appended { outcomes })
+        })
+    }
+
+    fn open_session<'a>(
+        &'a self,
+        request: &'a SessionRequest,
+    ) -> Answer<'a, Box<dyn StoreSession>> {
+        Box::pin(async move {
+            let liveness = Arc::new(());
+            let id = self.shared.lock().open_session(request, liveness.clone());
+            Ok(Box::new(MemorySession {
+                shared: self.shared.clone(),
+                id,
+                after_crash: request.after_crash.clone(),
+                _liveness: liveness,
+            }) as Box<dyn StoreSession>)
+        })
+    }
+
+    fn inspect<'a>(&'a self, lease: &'a Lease) -> Answer<'a, LeaseState> {
+        Box::pin(async move { Ok(self.shared.lock().inspect(lease)) })
+    }
+
+    fn list_timers<'a>(&'a self, query: &'a TimerQuery) -> Answer<'a, Vec<StoredTimer>> {
+        Box::pin(async move {
+            let timers: Option<&Arc<Timers>> = self.shared.timers.get();
+            Ok(timers.ok_or_else(|| unsupported(self.name()))?.list(query))
+        })
+    }
+
+    fn watch(&self, wake: WakeUp) -> Answer<'_, Option<WatchGuard>> {
+        Box::pin(async move { Ok(Some(self.shared.watchers.add(wake))) })
+    }
+}
+
+impl StoreSession for MemorySession {
+    fn turn<'a>(&'a mut self, request: &'a TurnRequest<'a>) -> Answer<'a, Turn> {
+        Box::pin(async move {
+            let turn = self.shared.lock().turn(self, request)?;
+            if turn.taken_over > 0 {
+                self.shared.watchers.wake();
+            }
+            Ok(turn)
+        })
+    }
+
+    fn settle<'a>(
+        &'a mut self,
+        settlements: &'a [Settlement],
+        now: Timestamp,
+    ) -> Answer<'a, Vec<Settled>> {
+        Box::pin(async move {
+            let mut state = self.shared.lock();
+            let settled: Vec<Settled> = settlements
+                .iter()
+                .map(|settlement| state.settle(self.id, settlement, now))
+                .collect();
+            drop(state);
+            // A failure is due later, and whoever buried a delivery claims what it released. Only a
+            // release hands work to others.
+            let is_release = |(settlement, settled): (&Settlement, &Settled)| {
+                settlement.verdict == Verdict::Release && *settled == Settled::Applied
+            };
+            if settlements.iter().zip(&settled).any(is_release) {
+                self.shared.watchers.wake();
+            }
+            Ok(settled)
+        })
+    }
+
+    fn close(self: Box<Self>, _now: Timestamp) -> Answer<'static, ()> {
+        Box::pin(async move {
+            let handed_back = self.shared.lock().close_session(self.id);
+            if handed_back > 0 {
+                self.shared.watchers.wake();
+            }
+            Ok(())
+        })
+    }
+}
+
+impl RetentionStore for MemoryParts {
+    fn purge<'a>(&'a self, request: &'a PurgeRequest) -> Answer<'a, Purged> {
+        Box::pin(async move { Ok(self.shared.lock().purge(request)) })
+    }
+
+    fn erase_payloads<'a>(&'a self, request: &'a EraseRequest<'a>) -> Answer<'a, u64> {
+        Box::pin(async move { Ok(self.shared.lock().erase_payloads(request)) })
+    }
+
+    fn unerased_events<'a>(&'a self, after: Option<&'a str>) -> Answer<'a, Page<EventId>> {
+        Box::pin(async move { Ok(self.shared.lock().unerased_events(after)) })
+    }
 }
 
 impl State {

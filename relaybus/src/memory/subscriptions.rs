@@ -5,15 +5,13 @@
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use super::MemoryStore;
+use super::MemoryParts;
 use super::state::{EventRow, State};
 use crate::clock::Timestamp;
 use crate::error::{Error, Result};
 use crate::store::AppendBatch;
-use crate::store::operate::{Answer, Edits, Page, Record, Step, invalid_cursor};
-use crate::store::subscriptions::{
-    EventSummary, Subscription, SubscriptionChange, SubscriptionStore,
-};
+use crate::store::operate::{Answer, Page, invalid_cursor};
+use crate::store::subscriptions::{EventSummary, Subscription, SubscriptionStore};
 
 /// The numbers of the open transactions that have appended events. It has its own mutex, because a transaction can be
 /// dropped while the store's mutex is held.
@@ -62,7 +60,7 @@ impl State {
     }
 }
 
-impl SubscriptionStore for MemoryStore {
+impl SubscriptionStore for MemoryParts {
     fn version(&self) -> Answer<'_, i64> {
         self.answer(|state| Ok(state.subscriptions_version))
     }
@@ -145,13 +143,5 @@ impl SubscriptionStore for MemoryStore {
             let recent = newest.filter(|row| row.stored_at >= since);
             Ok(recent.map(|row| state.summary(row)).collect())
         })
-    }
-
-    fn apply_change<'a>(
-        &'a self,
-        step: &'a Step,
-        change: &'a SubscriptionChange,
-    ) -> Answer<'a, Record> {
-        self.apply_step(Edits::of_subscription(step, change))
     }
 }

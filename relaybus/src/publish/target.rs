@@ -27,7 +27,7 @@ pub(super) enum Target<'a, S, H: ?Sized> {
 impl<'a, S: EventStore, H: HandleOf<S::Family> + ?Sized> Target<'a, S, H> {
     pub(super) fn of(store: &'a S, handle: &'a mut H) -> Self {
         if H::database(handle)
-            .zip(store.database())
+            .zip(store.parts().backend.database())
             .is_some_and(|(theirs, ours)| theirs != ours)
         {
             return Self::Elsewhere;
@@ -60,7 +60,7 @@ impl<'a, S: EventStore, H: HandleOf<S::Family> + ?Sized> Target<'a, S, H> {
     /// Reads the store's clock, in the caller's transaction if the store can do that.
     pub(super) async fn server_time(&mut self, engine: &Engine) -> Result<Option<Timestamp>> {
         if let Self::Handle(store, handle, _) = self
-            && let Some(time) = store.__server_time_in(H::handle(handle)).await?
+            && let Some(time) = store.server_time_in(H::handle(handle)).await?
         {
             return Ok(Some(time));
         }
@@ -70,7 +70,7 @@ impl<'a, S: EventStore, H: HandleOf<S::Family> + ?Sized> Target<'a, S, H> {
     pub(super) async fn append(&mut self, batch: &AppendBatch) -> Result<Appended> {
         match self {
             Self::Handle(store, handle, _) => store.append(H::handle(handle), batch).await,
-            Self::Alone(store) => store.append_alone(batch).await,
+            Self::Alone(store) => store.parts().outbox.append_alone(batch).await,
             Self::Elsewhere => Err(elsewhere()),
         }
     }
@@ -80,7 +80,7 @@ impl<'a, S: EventStore, H: HandleOf<S::Family> + ?Sized> Target<'a, S, H> {
 fn server_time_if_available(engine: &Engine) -> BoxFuture<'_, Option<Timestamp>> {
     Box::pin(async {
         let timeout = pin!(engine.clock.sleep(CLOCK_TIMEOUT));
-        match select(pin!(engine.store.server_time()), timeout).await {
+        match select(pin!(engine.store.outbox().server_time()), timeout).await {
             Either::Left((time, _)) => time.ok().flatten(),
             Either::Right(_) => None,
         }

@@ -27,8 +27,8 @@ pub(super) struct Timer {
 }
 
 pub(crate) fn check(store: &impl EventStore, name: &str) -> Result {
-    if !store.capabilities().timers {
-        return Err(unsupported(store.name()));
+    if !store.parts().backend.capabilities().timers {
+        return Err(unsupported(store.parts().backend.name()));
     }
     if name.is_empty() || name.len() > MAX_NAME_BYTES || name.contains('\0') {
         return Err(Error::configuration(format!(
@@ -67,7 +67,7 @@ pub(super) async fn set<S: EventStore, H: HandleOf<S::Family> + ?Sized>(
     loop {
         let result = async {
             let mut transaction = store
-                .begin(&store.capabilities().timer_transaction(None))
+                .begin(&store.parts().backend.capabilities().timer_transaction(None))
                 .await?;
             let found: TimerFound = set_in(engine, store, &mut transaction, timer, batch).await?;
             transaction.commit().await?;

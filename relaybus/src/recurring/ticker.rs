@@ -64,7 +64,7 @@ impl Ticker {
 
     /// Makes the first check. If that fails, the bus starts anyway and [`Ticker::run`] retries.
     pub(crate) async fn start(&self) -> Result {
-        self.store()?;
+        self.store();
         let _ = self.check().await;
         Ok(())
     }
@@ -156,7 +156,7 @@ impl Ticker {
     async fn resume(&self, progress: &mut Progress, now: Timestamp) -> Result<Timestamp> {
         let built_at: Timestamp = now.before(self.engine.clock.now().since(self.built_at));
         let Recurring { name, cron, .. } = &self.schedule;
-        let read = async { RecurringSchedule::all(self.store()?).await };
+        let read = async { RecurringSchedule::all(self.store()).await };
         let stored = self.rows.lock().await.take(name, now, read).await?;
         // A hidden row with another expression belongs to a removed schedule whose name is being reused.
         let row = stored
@@ -255,16 +255,10 @@ impl Ticker {
             checked_at,
         };
         let report: Report = reports::report(ReportKind::Recurring, Timestamp::EPOCH, name, &row);
-        self.store()?.put_reports(&[report], existing).await
+        self.store().put_reports(&[report], existing).await
     }
 
-    fn store(&self) -> Result<&dyn AdminStore> {
-        self.engine.store.operate().ok_or_else(|| {
-            Error::configuration(format!(
-                "the store `{}` cannot record the schedule `{}`: implement `EventStore::operate` for it",
-                self.engine.store.name(),
-                self.schedule.name
-            ))
-        })
+    fn store(&self) -> &dyn AdminStore {
+        self.engine.store.admin()
     }
 }

@@ -2,7 +2,7 @@
 //! unknown.
 //!
 //! [`AnyStore`] implements [`EventStore`] over a boxed store, so the engine is not generic and is compiled once, in
-//! this crate. Type erasure costs one boxed future per dispatch cycle or transaction, and nothing per delivery.
+//! this crate. Type erasure costs one boxed future per call in a transaction.
 
 use std::any::{Any, TypeId};
 use std::fmt;
@@ -10,12 +10,13 @@ use std::sync::Arc;
 
 use futures_util::future::BoxFuture;
 
-use super::subscriptions::Versioned;
+use super::operate::AdminStore;
+use super::subscriptions::{SubscriptionStore, Versioned};
 use super::timers::{StoredTimer, TimerFound, TimerWrite};
 use super::{
-    AppendBatch, Appended, CommitError, CommitRequest, Completed, CompletionError, Database,
-    EventStore, Family, HandleOf, Lends, SessionRequest, Settled, Settlement, Share,
-    StoreTransaction, TransactionOptions, Turn, TurnRequest, forward_store,
+    AppendBatch, Appended, Backend, CommitError, CommitRequest, Completed, CompletionError,
+    Database, EventStore, Family, HandleOf, Lends, Outbox, Parts, RetentionStore, Settled,
+    StoreTransaction, TransactionOptions,
 };
 use crate::clock::Timestamp;
 use crate::error::{Error, Result};
@@ -32,20 +33,48 @@ impl Family for AnyFamily {
 
 /// A type-erased store, which can wrap any [`EventStore`]. Cloning is cheap.
 #[derive(Clone)]
-pub struct AnyStore(Arc<dyn DynStore>, Share);
+pub struct AnyStore {
+    store: Arc<dyn DynStore>,
+    parts: Parts,
+}
 
 impl AnyStore {
     /// Wraps `store` and erases its type.
     // Even an optimized build then reuses the instance in the store's crate: see `precompile` in relaybus-stores.
     #[inline(never)]
     pub fn new<S: EventStore>(store: Arc<S>) -> Self {
-        Self(Arc::new(Erased(store)), Share::default())
+        Self {
+            parts: store.parts().clone().shared(),
+            store: Arc::new(Erased(store)),
+        }
+    }
+
+    pub(crate) fn backend(&self) -> &dyn Backend {
+        &*self.parts.backend
+    }
+
+    pub(crate) fn outbox(&self) -> &dyn Outbox {
+        &*self.parts.outbox
+    }
+
+    pub(crate) fn retention(&self) -> &dyn RetentionStore {
+        &*self.parts.retention
+    }
+
+    pub(crate) fn subscriptions(&self) -> &dyn SubscriptionStore {
+        &*self.parts.subscriptions
+    }
+
+    pub(crate) fn admin(&self) -> &dyn AdminStore {
+        &*self.parts.admin
     }
 }
 
 impl fmt::Debug for AnyStore {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_tuple("AnyStore").field(&self.0.name()).finish()
+        f.debug_tuple("AnyStore")
+            .field(&self.backend().name())
+            .finish()
     }
 }
 
@@ -155,15 +184,6 @@ impl StoreTransaction for AnyTransaction {
     }
 }
 
-/// A type-erased session (a dispatcher's registration in a store), which can wrap the session type of any store.
-pub struct AnySession(Box<dyn Any + Send>);
-
-impl fmt::Debug for AnySession {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("AnySession")
-    }
-}
-
 trait DynTransaction: Send {
     fn commit_boxed(self: Box<Self>) -> BoxFuture<'static, std::result::Result<(), CommitError>>;
     fn rollback_boxed(self: Box<Self>) -> BoxFuture<'static, Result<()>>;
@@ -234,8 +254,8 @@ impl<T: StoreTransaction> DynTransaction for T {
     }
 }
 
-/// The twin of [`EventStore`] whose futures are boxed: what is about sessions and transactions.
-trait DynSessions: Send + Sync {
+/// The methods of [`EventStore`] that take a transaction, with boxed futures.
+trait DynStore: Send + Sync {
     fn begin<'a>(
         &'a self,
         options: &'a TransactionOptions,
@@ -265,19 +285,6 @@ trait DynSessions: Send + Sync {
         names: &'a [&'a str],
         now: Timestamp,
     ) -> BoxFuture<'a, Result<Vec<StoredTimer>>>;
-    fn open_session<'a>(&'a self, request: &'a SessionRequest)
-    -> BoxFuture<'a, Result<AnySession>>;
-    fn turn<'a>(
-        &'a self,
-        session: &'a mut AnySession,
-        request: &'a TurnRequest<'a>,
-    ) -> BoxFuture<'a, Result<Turn>>;
-    fn settle<'a>(
-        &'a self,
-        session: &'a mut AnySession,
-        settlements: &'a [Settlement],
-        now: Timestamp,
-    ) -> BoxFuture<'a, Result<Vec<Settled>>>;
     fn complete_in<'a>(
         &'a self,
         transaction: &'a mut AnyTransaction,
@@ -289,28 +296,19 @@ trait DynSessions: Send + Sync {
         transaction: AnyTransaction,
         request: &'a CommitRequest<'a>,
     ) -> BoxFuture<'a, Result<Option<AnyTransaction>, CompletionError>>;
-    fn close_session(&self, session: AnySession, now: Timestamp) -> BoxFuture<'_, Result<()>>;
 }
 
 struct Erased<S>(Arc<S>);
 
-fn foreign(what: &str) -> Error {
-    Error::configuration(format!(
-        "this {what} belongs to another store: use one from this bus's store"
-    ))
-}
-
-fn session_of<S: EventStore>(session: &mut AnySession) -> Result<&mut S::Session> {
-    session.0.downcast_mut().ok_or_else(|| foreign("session"))
+fn foreign() -> Error {
+    Error::configuration("this transaction belongs to another store: use one from this bus's store")
 }
 
 fn transaction_of<S: EventStore>(transaction: &mut AnyTransaction) -> Result<&mut S::Transaction> {
-    transaction
-        .downcast_mut()
-        .ok_or_else(|| foreign("transaction"))
+    transaction.downcast_mut().ok_or_else(foreign)
 }
 
-impl<S: EventStore> DynSessions for Erased<S> {
+impl<S: EventStore> DynStore for Erased<S> {
     fn begin<'a>(
         &'a self,
         options: &'a TransactionOptions,
@@ -348,7 +346,7 @@ impl<S: EventStore> DynSessions for Erased<S> {
     ) -> BoxFuture<'a, Result<Option<Timestamp>>> {
         Box::pin(async move {
             let handle = transaction_of::<S>(transaction)?.handle();
-            self.0.__server_time_in(handle).await
+            self.0.server_time_in(handle).await
         })
     }
 
@@ -377,39 +375,6 @@ impl<S: EventStore> DynSessions for Erased<S> {
         })
     }
 
-    fn open_session<'a>(
-        &'a self,
-        request: &'a SessionRequest,
-    ) -> BoxFuture<'a, Result<AnySession>> {
-        Box::pin(async move {
-            self.0
-                .open_session(request)
-                .await
-                .map(|session| AnySession(Box::new(session)))
-        })
-    }
-
-    fn turn<'a>(
-        &'a self,
-        session: &'a mut AnySession,
-        request: &'a TurnRequest<'a>,
-    ) -> BoxFuture<'a, Result<Turn>> {
-        Box::pin(async move { self.0.turn(session_of::<S>(session)?, request).await })
-    }
-
-    fn settle<'a>(
-        &'a self,
-        session: &'a mut AnySession,
-        settlements: &'a [Settlement],
-        now: Timestamp,
-    ) -> BoxFuture<'a, Result<Vec<Settled>>> {
-        Box::pin(async move {
-            self.0
-                .settle(session_of::<S>(session)?, settlements, now)
-                .await
-        })
-    }
-
     fn complete_in<'a>(
         &'a self,
         transaction: &'a mut AnyTransaction,
@@ -430,65 +395,34 @@ impl<S: EventStore> DynSessions for Erased<S> {
     ) -> BoxFuture<'a, Result<Option<AnyTransaction>, CompletionError>> {
         Box::pin(async move {
             let transaction = transaction.0.into_any().downcast::<S::Transaction>();
-            let transaction =
-                transaction.map_err(|_| CompletionError::rolled_back(foreign("transaction")))?;
+            let transaction = transaction.map_err(|_| CompletionError::rolled_back(foreign()))?;
             let next = self.0.complete_and_commit(*transaction, request).await?;
             Ok(next.map(AnyTransaction::new))
         })
     }
-
-    fn close_session(&self, session: AnySession, now: Timestamp) -> BoxFuture<'_, Result<()>> {
-        Box::pin(async move {
-            let session = session
-                .0
-                .downcast::<S::Session>()
-                .map_err(|_| foreign("session"))?;
-            self.0.close_session(*session, now).await
-        })
-    }
 }
-
-/// Writes the rest of the twin from the table of the operations.
-macro_rules! boxed_twin {
-    (
-        asked { $($ask:ident($($a:ident: $a_type:ty),*) -> $answer:ty;)* }
-        called { $($call:ident($($c:ident: $c_type:ty),*) -> $result:ty;)* }
-        held $written_above:tt
-    ) => {
-        trait DynStore: DynSessions {
-            $(fn $ask(&self $(, $a: $a_type)*) -> $answer;)*
-            $(fn $call<'a>(&'a self $(, $c: $c_type)*) -> BoxFuture<'a, Result<$result>>;)*
-        }
-
-        impl<S: EventStore> DynStore for Erased<S> {
-            $(fn $ask(&self $(, $a: $a_type)*) -> $answer {
-                self.0.$ask($($a),*)
-            })*
-            $(fn $call<'a>(&'a self $(, $c: $c_type)*) -> BoxFuture<'a, Result<$result>> {
-                Box::pin(self.0.$call($($c),*))
-            })*
-        }
-    };
-}
-
-crate::__store_operations! { [boxed_twin] }
 
 impl EventStore for AnyStore {
     type Family = AnyFamily;
     type Transaction = AnyTransaction;
-    type Session = AnySession;
 
-    fn share(&self) -> Option<&Share> {
-        // Its own clones share in any case.
-        self.0.share().or(Some(&self.1))
+    fn parts(&self) -> &Parts {
+        &self.parts
     }
 
-    fn complete_and_commit<'a>(
+    fn begin<'a>(
         &'a self,
-        transaction: AnyTransaction,
-        request: &'a CommitRequest<'a>,
-    ) -> impl Future<Output = Result<Option<AnyTransaction>, CompletionError>> + Send + 'a {
-        self.0.complete_and_commit(transaction, request)
+        options: &'a TransactionOptions,
+    ) -> impl Future<Output = Result<AnyTransaction>> + Send + 'a {
+        self.store.begin(options)
+    }
+
+    async fn append<'a>(
+        &'a self,
+        transaction: &'a mut AnyTransaction,
+        batch: &AppendBatch,
+    ) -> Result<Appended> {
+        self.store.append(transaction, batch).await
     }
 
     fn subscriptions_in<'a>(
@@ -496,7 +430,14 @@ impl EventStore for AnyStore {
         transaction: &'a mut AnyTransaction,
         batch: &'a AppendBatch,
     ) -> impl Future<Output = Result<Option<Versioned>>> + Send {
-        self.0.subscriptions_in(transaction, batch)
+        self.store.subscriptions_in(transaction, batch)
+    }
+
+    fn server_time_in<'a>(
+        &'a self,
+        transaction: &'a mut AnyTransaction,
+    ) -> impl Future<Output = Result<Option<Timestamp>>> + Send {
+        self.store.server_time_in(transaction)
     }
 
     fn put_timer<'a>(
@@ -504,7 +445,7 @@ impl EventStore for AnyStore {
         transaction: &'a mut AnyTransaction,
         timer: &'a TimerWrite<'a>,
     ) -> impl Future<Output = Result<TimerFound>> + Send {
-        self.0.put_timer(transaction, timer)
+        self.store.put_timer(transaction, timer)
     }
 
     fn take_timers<'a>(
@@ -513,15 +454,23 @@ impl EventStore for AnyStore {
         names: &'a [&'a str],
         now: Timestamp,
     ) -> impl Future<Output = Result<Vec<StoredTimer>>> + Send {
-        self.0.take_timers(transaction, names, now)
+        self.store.take_timers(transaction, names, now)
     }
 
-    fn __server_time_in<'a>(
+    fn complete_in<'a>(
         &'a self,
         transaction: &'a mut AnyTransaction,
-    ) -> impl Future<Output = Result<Option<Timestamp>>> + Send {
-        self.0.server_time_in(transaction)
+        completed: &'a Completed,
+        now: Timestamp,
+    ) -> impl Future<Output = Result<Settled>> + Send + 'a {
+        self.store.complete_in(transaction, completed, now)
     }
 
-    forward_store!(0, except share, subscriptions_in, __server_time_in, put_timer, take_timers);
+    fn complete_and_commit<'a>(
+        &'a self,
+        transaction: AnyTransaction,
+        request: &'a CommitRequest<'a>,
+    ) -> impl Future<Output = Result<Option<AnyTransaction>, CompletionError>> + Send + 'a {
+        self.store.complete_and_commit(transaction, request)
+    }
 }

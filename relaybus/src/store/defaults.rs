@@ -1,19 +1,16 @@
-//! The default implementations of `requeue`, `statistics` and `backlog`, which use a store's [`AdminStore`].
+//! The default implementations of `requeue`, `statistics` and `backlog` in [`AdminStore`].
 //!
 //! The counts are exact, because these methods promise exact results. Callers that can use a bounded count call
 //! [`AdminStore::queues`] themselves.
-//!
-//! The futures are boxed here, so that they are compiled once instead of in the crate of each store.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 
-use futures_util::future::BoxFuture;
 use serde_json::json;
 
 use super::admin::{DeliveryId, DeliveryStatus, HandlerBacklog, Requeued, Statistics};
-use super::operate::{AdminStore, Change, Counting, Delivery, Step};
+use super::operate::{AdminStore, Answer, Change, Delivery, Queue, Step};
 use crate::clock::Timestamp;
-use crate::error::{Error, Result};
+use crate::error::Result;
 use crate::handler_id::HandlerId;
 use crate::task::Chance;
 use crate::text::ascii_json;
@@ -23,26 +20,10 @@ const MAX_BATCH: usize = 500;
 /// How many of the requeued deliveries an audit log entry lists.
 const MAX_LISTED: usize = 10;
 
-/// Returns the admin interface that the default implementation of `method` needs.
-pub(super) fn required<'a>(
-    admin: Option<&'a dyn AdminStore>,
-    store: &str,
-    method: &str,
-) -> Result<&'a dyn AdminStore> {
-    admin.ok_or_else(|| {
-        Error::configuration(format!(
-            "the store `{store}` does not support `{method}`: implement `EventStore::operate` or `EventStore::{method}` for it"
-        ))
-    })
-}
-
 /// Counts all deliveries except the completed ones.
-pub(super) fn statistics(
-    admin: &dyn AdminStore,
-    now: Timestamp,
-) -> BoxFuture<'_, Result<Statistics>> {
+pub(super) fn statistics(queues: Answer<'_, Vec<Queue>>) -> Answer<'_, Statistics> {
     Box::pin(async move {
-        let queues = admin.queues(Counting::Exact, now).await?;
+        let queues = queues.await?;
         let mut statistics = Statistics::default();
         for queue in &queues {
             statistics.pending += (queue.waiting + queue.later).number();
@@ -54,11 +35,10 @@ pub(super) fn statistics(
     })
 }
 
-pub(super) fn backlog(admin: &dyn AdminStore) -> BoxFuture<'_, Result<Vec<HandlerBacklog>>> {
+pub(super) fn backlog(queues: Answer<'_, Vec<Queue>>) -> Answer<'_, Vec<HandlerBacklog>> {
     Box::pin(async move {
-        // The time only divides the pending deliveries into two counts, which are added again.
-        let queues = admin.queues(Counting::Exact, Timestamp::EPOCH).await?;
         let mut backlog: Vec<HandlerBacklog> = queues
+            .await?
             .into_iter()
             .map(|queue| HandlerBacklog {
                 unfinished: (queue.waiting + queue.later).number() + queue.processing,
@@ -72,10 +52,10 @@ pub(super) fn backlog(admin: &dyn AdminStore) -> BoxFuture<'_, Result<Vec<Handle
 }
 
 pub(super) fn requeue<'a>(
-    admin: &'a dyn AdminStore,
+    admin: &'a (impl AdminStore + ?Sized),
     ids: &'a [DeliveryId],
     now: Timestamp,
-) -> BoxFuture<'a, Result<Vec<Requeued>>> {
+) -> Answer<'a, Vec<Requeued>> {
     Box::pin(async move {
         let mut results: HashMap<DeliveryId, Requeued> = HashMap::new();
         let mut dead: BTreeMap<HandlerId, Vec<Delivery>> = BTreeMap::new();
@@ -104,7 +84,7 @@ pub(super) fn requeue<'a>(
 }
 
 /// Returns those of the deliveries that are unfinished or dead-lettered, each once.
-async fn locate(admin: &dyn AdminStore, ids: &[DeliveryId]) -> Result<Vec<Delivery>> {
+async fn locate(admin: &(impl AdminStore + ?Sized), ids: &[DeliveryId]) -> Result<Vec<Delivery>> {
     let mut wanted: HashSet<&DeliveryId> = ids.iter().collect();
     let mut found: Vec<Delivery> = Vec::new();
     for batch in ids.chunks(MAX_BATCH) {
@@ -116,7 +96,7 @@ async fn locate(admin: &dyn AdminStore, ids: &[DeliveryId]) -> Result<Vec<Delive
 
 /// Requeues dead letters in one transaction. The result omits deliveries that no longer exist.
 async fn requeue_batch(
-    admin: &dyn AdminStore,
+    admin: &(impl AdminStore + ?Sized),
     handler: &HandlerId,
     letters: &[Delivery],
     now: Timestamp,
@@ -128,7 +108,10 @@ async fn requeue_batch(
         body: audit_entry(&plan, handler, &ids, now),
         plan,
         steps_before: 0,
-        change: Change::Requeue(letters.iter().map(|one| (one.clone(), now)).collect()),
+        changes: vec![(
+            Change::Requeue(letters.iter().map(|one| (one.clone(), now)).collect()),
+            now,
+        )],
         is_last: true,
         now,
     };

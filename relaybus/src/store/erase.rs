@@ -10,7 +10,7 @@ pub const ERASED_HEADERS: &str = r#"{"relaybus-erased":"true"}"#;
 /// The header that marks an erased event.
 pub(crate) const ERASED_HEADER: &str = "relaybus-erased";
 
-/// The events whose payloads [`EventStore::erase_payloads`](super::EventStore::erase_payloads) erases if they are
+/// The events whose payloads [`RetentionStore::erase_payloads`](super::RetentionStore::erase_payloads) erases if they are
 /// finished.
 #[derive(Clone, Copy, Debug)]
 #[non_exhaustive]

@@ -1,7 +1,7 @@
 //! Errors caused by the database. An attempt that fails with one may not count toward the attempt limit.
 
 /// The category of an error that was caused by the database rather than by the handler. See
-/// [`EventStore::fault_in`](super::EventStore::fault_in).
+/// [`Backend::fault_in`](super::Backend::fault_in).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum StoreFault {

@@ -34,7 +34,7 @@ pub trait HandleOf<F: Family>: Send {
     fn handle(&mut self) -> F::Handle<'_>;
 
     /// Returns the database that this handle writes to, if it is known. See
-    /// [`EventStore::database`](super::EventStore::database).
+    /// [`Backend::database`](super::Backend::database).
     ///
     /// The default returns `None`, in which case the bus does not check that the handle belongs to the store's
     /// database.

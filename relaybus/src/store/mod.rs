@@ -1,9 +1,17 @@
 //! The store interface: the trait for persisting events and deliveries, and the contract that every store must
 //! meet.
 //!
-//! You need this module only to implement or wrap a store. A store implements one trait, [`EventStore`], whose
-//! methods work on batches. The contract test suite in `relaybus-testing` defines the required behaviour, and every
-//! store passes it unchanged.
+//! You need this module only to implement or wrap a store. The contract test suite in `relaybus-testing` defines the
+//! required behaviour, and every store passes it unchanged. A store implements one trait for each kind of caller:
+//!
+//! | Trait | Purpose |
+//! | --- | --- |
+//! | [`EventStore`] | The calls that use the application's connection or transaction. It returns the others as [`Parts`]. |
+//! | [`Backend`] | Describing the store, setting it up and closing it |
+//! | [`Outbox`], [`StoreSession`] | Dispatching, and publishing without a transaction |
+//! | [`RetentionStore`] | Purging and erasing |
+//! | [`SubscriptionStore`](subscriptions::SubscriptionStore) | Durable subscriptions |
+//! | [`AdminStore`](operate::AdminStore) | Admin queries and actions, and the workers' reports |
 //!
 //! **This interface is not stable.** Any release may change the traits and types that stores implement, including those
 //! in [`operate`], [`queues`], [`subscriptions`] and [`timers`]. The changelog then gives the upgrade step. What
@@ -12,16 +20,16 @@
 //!
 //! A store only does storage. The bus adds tracing, timeouts, validation and retries around each call. A store uses
 //! the timestamps that the bus passes in, with one exception: if its server has a clock that all workers share, the
-//! store reports that time ([`EventStore::server_time`]) and, on request, uses it to timestamp events
+//! store reports that time ([`Outbox::server_time`]) and, on request, uses it to timestamp events
 //! ([`AppendBatch::by_store_clock`]).
 //!
 //! # Terms
 //!
 //! - A **delivery** is one event for one handler. It is pending, processing, dead (dead-lettered) or completed.
 //!   Completing a delivery deletes its row.
-//! - A **session** is the registration of one dispatcher in the store. [`EventStore::open_session`] creates it, and
+//! - A **session** is the registration of one dispatcher in the store. [`Outbox::open_session`] creates it, and
 //!   it stays valid as long as it is renewed. Every session is new: it is never identified by a host name and never
-//!   reused. Session methods take `&mut Session`, so the statements of one session run one at a time. The lease
+//!   reused. The methods of [`StoreSession`] take `&mut self`, so the statements of one session run one at a time. The lease
 //!   protocol relies on this, so that a late response is never confused with a newer statement.
 //! - To **claim** a due delivery is to take a lease on it, so that no other session receives it.
 //! - A **lease** identifies a claimed delivery and carries its fencing token. Every later write to the delivery
@@ -34,7 +42,7 @@
 //! - A **run** is a sequence of consecutive due deliveries with the same handler and key, claimed together by one
 //!   worker.
 //! - A **turn** is one dispatch cycle: a single call that completes deliveries, renews the session's lease and
-//!   claims more deliveries ([`EventStore::turn`]). A turn that **sweeps** also checks the other sessions and takes
+//!   claims more deliveries ([`StoreSession::turn`]). A turn that **sweeps** also checks the other sessions and takes
 //!   over dead ones.
 //! - A **lane** is one of the [`LANES`] hash partitions into which deliveries are divided by key. Some stores
 //!   assign whole lanes to sessions.
@@ -119,11 +127,12 @@ mod database;
 mod defaults;
 mod erase;
 mod fault;
-mod forward;
 mod handle;
 mod identity;
+mod intercepted;
 mod lease;
 pub mod operate;
+mod parts;
 mod pauses;
 pub mod queues;
 mod session_waker;
@@ -141,7 +150,7 @@ pub use admin::{
 };
 pub use alarm::{ALARM_TIME, LeaseAlarm};
 pub(crate) use announce::{announce, announce_within};
-pub use any::{AnyFamily, AnySession, AnyStore, AnyTransaction};
+pub use any::{AnyFamily, AnyStore, AnyTransaction};
 pub use append::{AppendBatch, AppendOutcome, Appended, NewEvent};
 pub use claim::{ClaimRequest, Claimed, HandlerLoad, HandlerSlots, Run, Turn, TurnRequest};
 pub use commit::{CommitRequest, CompletionError};
@@ -154,9 +163,11 @@ pub use fault::StoreFault;
 pub use handle::{Family, HandleOf, Lends, TypeRef};
 pub(crate) use identity::original_id;
 pub use identity::{ORIGINAL_ID, StoredCopy};
+pub use intercepted::{Intercepted, Interceptor, Part};
 pub use lease::{
     AfterCrash, LANES, Lease, LeaseState, LeaseToken, SessionRequest, lane_of, stable_hash,
 };
+pub use parts::{Backend, Outbox, Parts, RetentionStore, StoreSession};
 pub(crate) use pauses::RateLimits;
 pub use pauses::{PauseSet, RateLimit};
 pub use session_waker::SessionWaker;
@@ -168,16 +179,13 @@ pub use transaction::{
 };
 pub use watchers::Watchers;
 
-#[doc(inline)]
-pub use crate::__forward_store as forward_store;
-
 use std::any::Any;
 use std::future::Future;
 use std::sync::Arc;
 
 use crate::clock::Timestamp;
 use crate::error::Result;
-use crate::event::EventId;
+use operate::Answer;
 
 /// The optional features that a store supports. The store contract tests in `relaybus-testing` read these values, and
 /// do not require a feature that is set to `false`.
@@ -193,7 +201,7 @@ pub struct Capabilities {
     /// Several write transactions can be open at the same time.
     pub concurrent_writers: bool,
     /// Whether the store detects events that an application commits in its own transaction, in this process or another
-    /// one. If `true`, the store wakes dispatchers after such a commit, through [`EventStore::watch`].
+    /// one. If `true`, the store wakes dispatchers after such a commit, through [`Outbox::watch`].
     pub reports_commits: bool,
     /// The strictest isolation level that [`EventStore::begin`] accepts. It also accepts all weaker levels.
     pub strictest_isolation: Option<IsolationLevel>,
@@ -243,8 +251,10 @@ pub type WatchGuard = Box<dyn Any + Send + Sync>;
 
 /// A storage backend for events and deliveries. See the [module documentation](self) for the contract.
 ///
-/// To wrap another store, implement the methods that you want to change and generate the rest with
-/// [`forward_store`].
+/// This trait has only the calls that use the application's connection. [`Parts`] holds the others. To wrap another
+/// store, use [`Intercepted`].
+///
+/// Applications use this trait as a bound, and call [`setup`](Self::setup). Any release may change its other items.
 ///
 /// The caller may drop any returned future at any await point. Your implementation must then leave no open transaction
 /// or lock behind. A dropped call may already have taken effect, and the dispatcher retries it anyway, so every
@@ -256,55 +266,17 @@ pub trait EventStore: Send + Sync + 'static {
     /// The transaction type that [`EventStore::begin`] returns. It has no lifetime parameter, so that closures that
     /// use it can be spawned.
     type Transaction: HandleOf<Self::Family> + StoreTransaction;
-    /// The state that the store keeps for one registered dispatcher (a session). See the [module documentation](self).
-    type Session: Send + 'static;
 
-    /// A short name for messages and spans, such as `sqlite`.
-    fn name(&self) -> &'static str;
-
-    /// Returns the optional features that this store supports.
-    fn capabilities(&self) -> Capabilities;
-
-    /// Returns the connection and transaction types that a transactional handler may take as a parameter. The bus
-    /// checks its handlers against this list at startup.
-    fn handles(&self) -> &'static [TypeRef];
-
-    /// Returns the database that the store writes to. The bus rejects a connection or transaction that is known to
-    /// belong to a different database.
-    ///
-    /// The default returns `None`, which disables this check.
-    fn database(&self) -> Option<&Database> {
-        None
-    }
-
-    /// Returns whether `error` is a serialization failure from the store's database client. If so, the bus retries
-    /// a transaction that was opened with an isolation level. The bus calls this for the error that the
-    /// transaction's closure returned, and for each error in its source chain.
-    ///
-    /// The default returns `false`, so only the store's own errors count as serialization failures.
-    fn is_serialization_failure(&self, error: &(dyn std::error::Error + 'static)) -> bool {
-        let _ = error;
-        false
-    }
-
-    /// Classifies `error` if it comes from the store's database client and was caused by the database.
-    ///
-    /// The bus calls this for the error that a handler returned, and for each error in its source chain. An attempt
-    /// that failed because of the database may not count toward the attempt limit.
-    ///
-    /// The default returns `None`, which attributes every error to the handler.
-    fn fault_in(&self, error: &(dyn std::error::Error + 'static)) -> Option<StoreFault> {
-        let _ = error;
-        None
-    }
+    /// Returns the rest of the store, which does not depend on the connection type.
+    fn parts(&self) -> &Parts;
 
     /// Creates or upgrades the store's schema. This is idempotent, and safe to call from many processes at once.
+    ///
+    /// The bus calls [`Backend::setup`], so a store implements that method and keeps this default.
     #[doc(alias = "migrate")]
-    fn setup(&self) -> impl Future<Output = Result<()>> + Send;
-
-    /// Checks that the store is ready to use, without creating or changing anything. `start` calls this instead of
-    /// `setup` when automatic setup is disabled.
-    fn verify(&self) -> impl Future<Output = Result<()>> + Send;
+    fn setup(&self) -> Answer<'_, ()> {
+        self.parts().backend.setup()
+    }
 
     /// Opens a transaction.
     fn begin<'a>(
@@ -325,20 +297,8 @@ pub trait EventStore: Send + Sync + 'static {
     ) -> impl Future<Output = Result<Appended>> + Send;
 
     /// Reads the subscriptions for a publisher that is about to append `batch` through `handle`, without waiting indefinitely
-    /// for a second connection. With the default, `None`, the bus reads them from [`Self::subscription_store`].
-    #[doc(hidden)]
+    /// for a second connection. With the default, `None`, the bus reads them from [`Parts::subscriptions`].
     fn subscriptions_in<'c>(
-        &'c self,
-        handle: <Self::Family as Family>::Handle<'c>,
-        batch: &'c AppendBatch,
-    ) -> impl Future<Output = Result<Option<subscriptions::Versioned>>> + Send {
-        self.__inner_subscriptions_in(handle, batch)
-    }
-
-    /// Not public API. [`forward_store`] defines this method instead of [`Self::subscriptions_in`], which a wrapper may
-    /// define without listing it after `except`.
-    #[doc(hidden)]
-    fn __inner_subscriptions_in<'c>(
         &'c self,
         _handle: <Self::Family as Family>::Handle<'c>,
         _batch: &'c AppendBatch,
@@ -346,21 +306,14 @@ pub trait EventStore: Send + Sync + 'static {
         std::future::ready(Ok(None))
     }
 
-    /// Not public API. Like [`Self::server_time`], for a publisher that holds `handle` and must not wait for a second
+    /// Like [`Outbox::server_time`], for a publisher that holds `handle` and must not wait for a second
     /// connection. With the default, `None`, the bus calls that method with a timeout.
-    #[doc(hidden)]
-    fn __server_time_in<'c>(
+    fn server_time_in<'c>(
         &'c self,
         _handle: <Self::Family as Family>::Handle<'c>,
     ) -> impl Future<Output = Result<Option<Timestamp>>> + Send {
         std::future::ready(Ok(None))
     }
-
-    /// Writes events and their deliveries in a transaction of their own, with as few round trips as possible.
-    fn append_alone<'a>(
-        &'a self,
-        batch: &'a AppendBatch,
-    ) -> impl Future<Output = Result<Appended>> + Send + 'a;
 
     /// Sets, replaces or cancels a [timer](timers) through `handle`, in the caller's transaction. It makes the same checks of the
     /// handle as [`append`](Self::append), and a rejected write leaves the transaction usable.
@@ -372,7 +325,7 @@ pub trait EventStore: Send + Sync + 'static {
         _handle: <Self::Family as Family>::Handle<'c>,
         _timer: &'c timers::TimerWrite<'c>,
     ) -> impl Future<Output = Result<timers::TimerFound>> + Send {
-        std::future::ready(Err(timers::unsupported(self.name())))
+        std::future::ready(Err(timers::unsupported(self.parts().backend.name())))
     }
 
     /// Deletes those of the named timers that are due at `now`, including empty ones, and returns them in any order. `handle`
@@ -386,63 +339,8 @@ pub trait EventStore: Send + Sync + 'static {
         _names: &'c [&'c str],
         _now: Timestamp,
     ) -> impl Future<Output = Result<Vec<timers::StoredTimer>>> + Send {
-        std::future::ready(Err(timers::unsupported(self.name())))
+        std::future::ready(Err(timers::unsupported(self.parts().backend.name())))
     }
-
-    /// Returns one page of committed timers, including empty ones. It takes no locks, and reads only the rows that it returns.
-    ///
-    /// # Errors
-    /// The default implementation returns `RELAYBUS_CONFIGURATION`.
-    fn list_timers<'a>(
-        &'a self,
-        _query: &'a timers::TimerQuery,
-    ) -> impl Future<Output = Result<Vec<timers::StoredTimer>>> + Send + 'a {
-        std::future::ready(Err(timers::unsupported(self.name())))
-    }
-
-    /// Not public API. Used by [`forward_store`], for a wrapper of the family `F`.
-    #[doc(hidden)]
-    fn __forward_timers<F>(&self) -> timers::ForwardTimers<'_, Self, F> {
-        timers::ForwardTimers(self, std::marker::PhantomData)
-    }
-
-    /// Registers a dispatcher in the store, and returns the session under which it claims deliveries.
-    ///
-    /// Some stores can declare a session dead before its lease expires, and may do so wrongly. Such a store must
-    /// ring the request's [`LeaseAlarm`] whenever the session is at risk of this.
-    fn open_session<'a>(
-        &'a self,
-        request: &'a SessionRequest,
-    ) -> impl Future<Output = Result<Self::Session>> + Send + 'a;
-
-    /// Runs one dispatch cycle: completes deliveries, renews the lease, takes over the deliveries of dead workers, and
-    /// then claims due deliveries.
-    ///
-    /// After an `Err`, the outcome of the call is unknown. The caller resends its completions, and the store
-    /// returns [`Settled::Gone`] for those that were already applied. Deliveries that the failed call claimed never
-    /// reached the caller, so the store releases them before the session's next claim and counts no attempt.
-    ///
-    /// [`crate::Error::SessionLost`] means that the session was taken over. The call claimed nothing, and the
-    /// caller must open a new session.
-    #[doc(alias = "dispatch cycle", alias = "claim")]
-    fn turn<'a>(
-        &'a self,
-        session: &'a mut Self::Session,
-        request: &'a TurnRequest<'a>,
-    ) -> impl Future<Output = Result<Turn>> + Send + 'a;
-
-    /// Records the outcome of attempts that did not complete: reschedules, dead-letters or releases each delivery,
-    /// provided that its lease is still valid.
-    ///
-    /// Returns one result per settlement. Repeating a settlement changes nothing, and returns [`Settled::Lost`] or
-    /// [`Settled::Gone`].
-    #[doc(alias = "nack")]
-    fn settle<'a>(
-        &'a self,
-        session: &'a mut Self::Session,
-        settlements: &'a [Settlement],
-        now: Timestamp,
-    ) -> impl Future<Output = Result<Vec<Settled>>> + Send + 'a;
 
     /// Completes a delivery inside its handler's transaction. Any result other than [`Settled::Applied`] means that
     /// the lease is no longer valid, and the caller must roll back.
@@ -456,8 +354,7 @@ pub trait EventStore: Send + Sync + 'static {
     /// Completes several deliveries of one handler inside its transaction. Those of one key are in their order. Returns
     /// `false` if any lease is no longer valid, in which case the caller must roll back.
     ///
-    /// The default calls [`complete_in`](Self::complete_in) for each delivery. [`forward_store`] does not forward this
-    /// method, so a wrapper's own `complete_in` sees every completion.
+    /// The default calls [`complete_in`](Self::complete_in) for each delivery.
     fn complete_all_in<'a>(
         &'a self,
         transaction: &'a mut Self::Transaction,
@@ -477,7 +374,7 @@ pub trait EventStore: Send + Sync + 'static {
     /// Completes deliveries inside their handler's transaction and commits it. The transaction commits only if every
     /// lease is still valid. Returns the next transaction if the store has opened one for [`CommitRequest::chains`].
     ///
-    /// The default is [`CommitRequest::in_two_steps`]. [`forward_store`] does not forward this method.
+    /// The default is [`CommitRequest::in_two_steps`].
     fn complete_and_commit<'a>(
         &'a self,
         transaction: Self::Transaction,
@@ -485,161 +382,4 @@ pub trait EventStore: Send + Sync + 'static {
     ) -> impl Future<Output = Result<Option<Self::Transaction>, CompletionError>> + Send + 'a {
         request.in_two_steps(self, transaction)
     }
-
-    /// Looks up the state of a lease, to find out whether its handler's transaction committed after the response to
-    /// the commit was lost.
-    fn inspect<'a>(
-        &'a self,
-        lease: &'a Lease,
-    ) -> impl Future<Output = Result<LeaseState>> + Send + 'a;
-
-    /// Unregisters a dispatcher and returns all its claimed deliveries to the queue, without counting an attempt.
-    fn close_session(
-        &self,
-        session: Self::Session,
-        now: Timestamp,
-    ) -> impl Future<Output = Result<()>> + Send;
-
-    /// Returns one page of deliveries, oldest event first.
-    fn list_deliveries<'a>(
-        &'a self,
-        query: &'a DeliveryQuery,
-        now: Timestamp,
-    ) -> impl Future<Output = Result<DeliveryPage>> + Send + 'a;
-
-    /// Returns one page of stored events, ordered by id. Events are listed until they are purged, whether or not
-    /// they still have deliveries.
-    ///
-    /// Events whose ids a bus generated appear in the order in which that bus published them. The order of other
-    /// ids depends on the store.
-    fn list_events<'a>(
-        &'a self,
-        query: &'a EventQuery,
-    ) -> impl Future<Output = Result<EventPage>> + Send + 'a;
-
-    /// Makes dead letters pending again and resets their attempt counts. Returns one result per id. Deliveries that
-    /// are not dead letters are left unchanged.
-    ///
-    /// The default implementation uses [`operate`](Self::operate). It writes one audit log entry for each handler and
-    /// for every 500 dead letters, with the actor `application`.
-    ///
-    /// # Errors
-    /// The default implementation returns `RELAYBUS_CONFIGURATION` if `operate` returns `None`.
-    fn requeue<'a>(
-        &'a self,
-        ids: &'a [DeliveryId],
-        now: Timestamp,
-    ) -> impl Future<Output = Result<Vec<Requeued>>> + Send + 'a {
-        async move {
-            let admin = defaults::required(self.operate(), self.name(), "requeue")?;
-            // A caller whose clock is ahead of the store's must not delay the deliveries.
-            let now = self.server_time().await?.map_or(now, |time| time.min(now));
-            defaults::requeue(admin, ids, now).await
-        }
-    }
-
-    /// Returns the exact number of deliveries in each status, and the due time of the oldest due delivery.
-    ///
-    /// The default implementation uses [`operate`](Self::operate), and takes time in proportion to the backlog.
-    ///
-    /// # Errors
-    /// The default implementation returns `RELAYBUS_CONFIGURATION` if `operate` returns `None`.
-    fn statistics(&self, now: Timestamp) -> impl Future<Output = Result<Statistics>> + Send {
-        async move {
-            let admin = defaults::required(self.operate(), self.name(), "statistics")?;
-            let mut statistics = defaults::statistics(admin, now).await?;
-            if self.capabilities().completion_history {
-                statistics.completed = Some(admin.count_completed().await?);
-            }
-            Ok(statistics)
-        }
-    }
-
-    /// Returns the exact number of unfinished deliveries of every handler that has any, including handlers that are not
-    /// registered in this process.
-    ///
-    /// The default implementation uses [`operate`](Self::operate), and takes time in proportion to the backlog.
-    ///
-    /// # Errors
-    /// The default implementation returns `RELAYBUS_CONFIGURATION` if `operate` returns `None`.
-    fn backlog(&self) -> impl Future<Output = Result<Vec<HandlerBacklog>>> + Send {
-        async move {
-            let admin = defaults::required(self.operate(), self.name(), "backlog")?;
-            defaults::backlog(admin).await
-        }
-    }
-
-    /// Deletes rows whose retention period has ended, up to approximately `limit` rows. Call it again while the
-    /// result's `more` is `true`.
-    fn purge<'a>(
-        &'a self,
-        request: &'a PurgeRequest,
-    ) -> impl Future<Output = Result<Purged>> + Send + 'a;
-
-    /// Replaces the payloads and headers of finished events with [`ERASED_PAYLOAD`] and [`ERASED_HEADERS`], and returns
-    /// how many events it changed. The events stay stored for deduplication, and get no new deliveries.
-    ///
-    /// An event with a pending or processing delivery is never erased, even if that delivery is added concurrently.
-    /// The exception is a concurrent requeue of a dead letter that the request does not keep, which may have the same
-    /// result as a requeue after the call.
-    fn erase_payloads<'a>(
-        &'a self,
-        request: &'a EraseRequest<'a>,
-    ) -> impl Future<Output = Result<u64>> + Send + 'a;
-
-    /// Returns one page of the events that have not been erased, in any stable order. `after` is `None` for the first
-    /// page, or the cursor of the previous one. Each call reads a bounded number of events.
-    fn unerased_events<'a>(
-        &'a self,
-        after: Option<&'a str>,
-    ) -> impl Future<Output = Result<operate::Page<EventId>>> + Send + 'a;
-
-    /// Returns the store's current time, if it has a clock that workers on different machines share. The bus then
-    /// uses that clock. Sessions also receive this time in [`Turn::store_time`].
-    ///
-    /// The default returns `None`, which suits stores that run on the same machine as their workers.
-    fn server_time(&self) -> impl Future<Output = Result<Option<Timestamp>>> + Send {
-        std::future::ready(Ok(None))
-    }
-
-    /// Registers `wake` to be called whenever deliveries may have become due, including through commits in other
-    /// processes if the store can detect them. Each call makes the dispatcher query the store for deliveries, so call
-    /// `wake` once for a commit that stored due deliveries, and not for other commits.
-    ///
-    /// Returns `None` if the store cannot report commits. The bus then checks for deliveries after each of its own
-    /// commits, and finds all others by polling.
-    ///
-    /// # Errors
-    /// `RELAYBUS_CONFIGURATION` makes `start` fail. After any other error, the bus polls.
-    fn watch(&self, wake: WakeUp) -> impl Future<Output = Result<Option<WatchGuard>>> + Send;
-
-    /// Returns the interface through which [`Admin`](crate::admin::Admin) queries and changes the store.
-    ///
-    /// The default returns `None`. Such a store delivers events, but does not support the admin API, and
-    /// must implement `requeue`, `statistics` and `backlog` itself.
-    fn operate(&self) -> Option<&dyn operate::AdminStore> {
-        None
-    }
-
-    /// Returns the interface through which the bus reads and changes durable subscriptions.
-    ///
-    /// The default returns `None`. A bus with such a store cannot start with durable subscriptions, and ignores those
-    /// of other processes when it publishes. A store that wraps another one must therefore forward this method.
-    fn subscription_store(&self) -> Option<&dyn subscriptions::SubscriptionStore> {
-        None
-    }
-
-    /// Returns the count of buses that use this store and its clones, if the store can be cloned. A stopping bus
-    /// closes the store only if no other bus still uses it.
-    ///
-    /// The default returns `None`, so every bus closes its store when it stops.
-    fn share(&self) -> Option<&Share> {
-        None
-    }
-
-    /// Closes the connections that the store opened itself, for all clones. This is idempotent.
-    fn close(&self) -> impl Future<Output = Result<()>> + Send;
-
-    /// Immediately closes the connections that the store opened itself, without waiting for running statements.
-    fn force_close(&self);
 }

@@ -5,8 +5,7 @@ use std::sync::{Arc, OnceLock};
 
 /// A reference count of the buses that use a store or its clones. The last bus to stop closes the store.
 ///
-/// If your store can be cloned, keep one `Share` in the state that all clones have in common, and return it from
-/// [`EventStore::share`](super::EventStore::share).
+/// If your store can be cloned, create its parts with [`Parts::shared`](super::Parts::shared).
 #[derive(Clone, Debug, Default)]
 pub struct Share(Arc<AtomicUsize>);
 

@@ -31,13 +31,13 @@ use std::time::Duration;
 
 use serde::Serialize;
 
-use super::operate::{Answer, Delivery, Page, PauseTarget, Record, Step};
+use super::operate::{Answer, Page};
 use crate::clock::Timestamp;
 use crate::event::{EventId, EventType};
 use crate::handler_id::HandlerId;
 
 /// The operations that a store needs for durable subscriptions and backfills. See the
-/// [module documentation](self) for the protocol. Every operation is safe to repeat.
+/// [module documentation](self) for the protocol. Every operation is safe to repeat. Any release may change this trait.
 pub trait SubscriptionStore: Send + Sync {
     /// Returns the current version of the subscriptions. Versions are only compared for equality. Publishers assume the
     /// version 0 until they have read it, so a store may use 0 only while it has never had a subscription.
@@ -94,14 +94,6 @@ pub trait SubscriptionStore: Send + Sync {
 
     /// Returns a sample of up to `limit` events that were stored at or after `since`, without reading all events.
     fn recent_events(&self, since: Timestamp, limit: usize) -> Answer<'_, Vec<EventSummary>>;
-
-    /// Does the same as [`AdminStore::step`](super::operate::AdminStore::step), but applies `change` instead of the
-    /// step's own change.
-    fn apply_change<'a>(
-        &'a self,
-        step: &'a Step,
-        change: &'a SubscriptionChange,
-    ) -> Answer<'a, Record>;
 }
 
 /// A version of the subscriptions, and a list that was read after it.
@@ -183,17 +175,4 @@ impl EventSummary {
         self.is_erased = headers == Some(super::ERASED_HEADERS);
         self
     }
-}
-
-/// A change that one transaction of a backfill or of an unsubscribe action applies.
-#[derive(Clone, Debug)]
-#[non_exhaustive]
-pub enum SubscriptionChange {
-    /// Creates a delivery for the handler of each listed event that never had one for it, as
-    /// [`Change::Deliver`](super::operate::Change::Deliver) does for one event.
-    Deliver(HandlerId, Vec<EventId>),
-    /// Deletes pending deliveries, which all belong to one handler. A delivery that a worker has claimed is skipped.
-    DiscardPending(Vec<Delivery>),
-    /// Removes the pause that has exactly this target, and keeps the handler's rate limits.
-    EndPause(PauseTarget),
 }

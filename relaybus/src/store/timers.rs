@@ -14,15 +14,11 @@
 //! | A take after the timer was moved | It skips the name, unless the timer is still due. |
 //! | A rollback or a crash | The row is as before. |
 
-use std::marker::PhantomData;
 use std::time::Duration;
 
-use super::subscriptions::Versioned;
-use super::{
-    AppendBatch, Capabilities, EventStore, Family, IsolationLevel, NewEvent, TransactionOptions,
-};
+use super::{Capabilities, IsolationLevel, NewEvent, TransactionOptions};
 use crate::clock::Timestamp;
-use crate::error::{Error, Result};
+use crate::error::Error;
 
 /// PostgreSQL ends the transaction of a frozen bus after this long, which releases its timers and keys. On MongoDB, a takeover
 /// or the server's own limit ends it. SQLite has no limit.
@@ -96,7 +92,7 @@ pub enum TimerFound {
     Overdue,
 }
 
-/// The input of [`EventStore::list_timers`]. It selects timers in the order of their due times and names.
+/// The input of [`Outbox::list_timers`]. It selects timers in the order of their due times and names.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct TimerQuery {
@@ -144,87 +140,6 @@ impl Capabilities {
 
 pub(crate) fn unsupported(store: &str) -> Error {
     Error::configuration(format!(
-        "the {store} store has no timers: enable them with `timers(true)` on the store's builder, or implement the timer methods of `EventStore` for a custom store"
+        "the {store} store has no timers: enable them with `timers(true)` on the store's builder, or implement the timer methods of `EventStore` and `Outbox` for a custom store"
     ))
 }
-
-/// Not public API. Lets `forward_store!` forward the methods that take a handle only if the wrapper has its inner store's family.
-///
-/// The inherent methods apply in that case. Otherwise the compiler picks those of [`OtherFamily`], so that a wrapper which was
-/// written before timers existed still compiles.
-#[doc(hidden)]
-#[derive(Debug)]
-pub struct ForwardTimers<'s, S: ?Sized, F>(pub(super) &'s S, pub(super) PhantomData<F>);
-
-impl<'s, S: EventStore<Family = F>, F: Family> ForwardTimers<'s, S, F> {
-    #[doc(hidden)]
-    pub fn put_timer(
-        self,
-        handle: F::Handle<'s>,
-        timer: &'s TimerWrite<'s>,
-    ) -> impl Future<Output = Result<TimerFound>> + Send {
-        self.0.put_timer(handle, timer)
-    }
-
-    #[doc(hidden)]
-    pub fn take_timers(
-        self,
-        handle: F::Handle<'s>,
-        names: &'s [&'s str],
-        now: Timestamp,
-    ) -> impl Future<Output = Result<Vec<StoredTimer>>> + Send {
-        self.0.take_timers(handle, names, now)
-    }
-
-    #[doc(hidden)]
-    pub fn subscriptions_in(
-        self,
-        handle: F::Handle<'s>,
-        batch: &'s AppendBatch,
-    ) -> impl Future<Output = Result<Option<Versioned>>> + Send {
-        self.0.subscriptions_in(handle, batch)
-    }
-
-    #[doc(hidden)]
-    pub fn __server_time_in(
-        self,
-        handle: F::Handle<'s>,
-    ) -> impl Future<Output = Result<Option<Timestamp>>> + Send {
-        self.0.__server_time_in(handle)
-    }
-}
-
-/// Not public API. See [`ForwardTimers`].
-#[doc(hidden)]
-pub trait OtherFamily: Sized {
-    #[doc(hidden)]
-    fn __server_time_in<H>(self, _: H) -> std::future::Ready<Result<Option<Timestamp>>> {
-        std::future::ready(Ok(None))
-    }
-
-    #[doc(hidden)]
-    fn subscriptions_in<H>(
-        self,
-        _: H,
-        _: &AppendBatch,
-    ) -> std::future::Ready<Result<Option<Versioned>>> {
-        std::future::ready(Ok(None))
-    }
-
-    #[doc(hidden)]
-    fn put_timer<H>(self, _: H, _: &TimerWrite<'_>) -> std::future::Ready<Result<TimerFound>> {
-        std::future::ready(Err(unsupported("wrapping")))
-    }
-
-    #[doc(hidden)]
-    fn take_timers<H>(
-        self,
-        _: H,
-        _: &[&str],
-        _: Timestamp,
-    ) -> std::future::Ready<Result<Vec<StoredTimer>>> {
-        std::future::ready(Err(unsupported("wrapping")))
-    }
-}
-
-impl<S: ?Sized, F> OtherFamily for ForwardTimers<'_, S, F> {}

@@ -180,7 +180,7 @@ pub trait StoreTransaction: Send + Sized + 'static {
     }
 
     /// Returns the database that the transaction writes to. See
-    /// [`EventStore::database`](super::EventStore::database). The default returns `None`.
+    /// [`Backend::database`](super::Backend::database). The default returns `None`.
     fn database(&self) -> Option<&Database> {
         None
     }

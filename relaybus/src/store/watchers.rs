@@ -7,7 +7,7 @@ use super::{SessionWaker, WakeUp, WatchGuard};
 
 /// A list of wake-up callbacks, one for each dispatcher that watches a store.
 ///
-/// A store adds a callback in [`EventStore::watch`](super::EventStore::watch), and calls [`wake`](Self::wake) after
+/// A store adds a callback in [`Outbox::watch`](super::Outbox::watch), and calls [`wake`](Self::wake) after
 /// a commit. Cloning is cheap, and clones share the list.
 ///
 /// ```

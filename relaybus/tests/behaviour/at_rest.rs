@@ -38,7 +38,13 @@ impl Sealer for Key {
 }
 
 async fn stored(store: &MemoryStore) -> Vec<String> {
-    let events = store.list_events(&EventQuery::all()).await.unwrap().events;
+    let events = store
+        .parts()
+        .admin
+        .list_events(&EventQuery::all())
+        .await
+        .unwrap()
+        .events;
     events
         .iter()
         .map(|event| event.payload.as_str().to_owned())

@@ -112,5 +112,5 @@ async fn an_event_published_by_a_handler_is_correlated_with_the_handled_event() 
         .unwrap();
     bus.drain().await.unwrap();
     assert_eq!(seen.all().last(), Some(&line("after", "after", None)));
-    bus.store().close().await.unwrap();
+    bus.store().parts().backend.close().await.unwrap();
 }

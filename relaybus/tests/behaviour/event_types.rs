@@ -218,7 +218,7 @@ async fn an_event_with_the_former_name_reaches_handlers_of_both_names() {
     let mut all = seen.all();
     all[..2].sort_unstable();
     assert_eq!(all, ["before", "now", "now"]);
-    assert_eq!(bus.store().backlog().await.unwrap().len(), 0);
+    assert_eq!(bus.store().parts().admin.backlog().await.unwrap().len(), 0);
 }
 
 #[tokio::test(start_paused = true)]

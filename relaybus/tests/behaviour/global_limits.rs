@@ -411,7 +411,7 @@ async fn the_global_rate_is_not_exceeded_when_middleware_delays_calls() {
 
 #[tokio::test(start_paused = true)]
 async fn a_worker_is_not_ready_while_it_fails_to_take_over_a_limited_handler() {
-    for call in ["open_session", "operate"] {
+    for call in ["open_session", "sessions"] {
         let cluster: Cluster = Cluster::with_backlog(1, 1).await;
         let limit = |handler: Handler| handler.global_concurrency(1);
         let owner: RelayBus<Probe> = cluster.worker(1, ms(0), limit).await;
@@ -562,16 +562,6 @@ mod fleet {
             assert_eq!(cluster.during(secs(5)).await.len(), 20, "{count} handlers");
         }
     }
-}
-
-#[tokio::test(start_paused = true)]
-async fn a_bus_with_a_global_limit_cannot_start_on_a_store_without_admin_support() {
-    let cluster: Cluster = Cluster::with_backlog(1, 1).await;
-    let limited: Handler = cluster.handler(1, ms(0)).global_concurrency(1);
-    let bus: RelayBus<Probe> = cluster.builder(1).handler(limited).build().unwrap();
-    bus.store().always("operate", Fault::Fail);
-    let error: String = bus.start().await.unwrap_err().to_string();
-    assert!(error.contains("`sync` has a global limit"), "{error}");
 }
 
 #[test]

@@ -70,7 +70,13 @@ fn reading<E: Event>() -> RelayBus<MemoryStore> {
 async fn stored(bus: &RelayBus<MemoryStore>, event: Envelope) -> Envelope {
     let id = event.id.clone();
     assert_eq!(bus.receive(event).await.unwrap(), ReceiveOutcome::Accepted);
-    let page = bus.store().list_events(&EventQuery::all()).await.unwrap();
+    let page = bus
+        .store()
+        .parts()
+        .admin
+        .list_events(&EventQuery::all())
+        .await
+        .unwrap();
     Envelope::clone(page.events.iter().find(|event| event.id == id).unwrap())
 }
 

@@ -29,9 +29,11 @@ async fn mail(
 
 #[consumer(Note, id = "notes.keep")]
 async fn keep(note: Note, mailer: State<Mailer>, typed: State<RelayBus<MemoryStore>>) {
-    mailer
-        .sent
-        .push(format!("note {} {}", note.text, typed.store().name()));
+    mailer.sent.push(format!(
+        "note {} {}",
+        note.text,
+        typed.store().parts().backend.name()
+    ));
 }
 
 #[consumer(Placed, id = "orders.record", transactional)]

@@ -8,12 +8,12 @@ use relaybus::admin::{Action, Actor, NeedKind};
 use relaybus::bus::{RelayBusBuilder, UnroutedEvents};
 use relaybus::clock::{Clock, Timestamp, VirtualClock};
 use relaybus::event::RawPayload;
-use relaybus::memory::{MemorySession, MemoryTransaction};
+use relaybus::memory::MemoryTransaction;
 use relaybus::publish::Publish;
 use relaybus::store::timers::{TimerQuery, TimerWrite};
 use relaybus::store::{
-    AppendBatch, Appended, CommitError, Completed, EventStore, Family, HandleOf, Settled,
-    StoreTransaction, TransactionOptions, forward_store,
+    AppendBatch, Appended, CommitError, Completed, EventStore, Family, HandleOf, Intercepted,
+    Interceptor, Parts, Settled, StoreTransaction, TransactionOptions,
 };
 use relaybus::{Envelope, Event, Handler, MemoryStore, RelayBus, Result};
 
@@ -70,7 +70,13 @@ impl Service {
 
     async fn rows(&self) -> usize {
         let query: TimerQuery = TimerQuery::new(Timestamp::MAX, 1_000);
-        self.store.list_timers(&query).await.unwrap().len()
+        self.store
+            .parts()
+            .outbox
+            .list_timers(&query)
+            .await
+            .unwrap()
+            .len()
     }
 }
 
@@ -443,31 +449,26 @@ async fn setting_a_timer_in_a_second_transaction_fails_if_the_caller_already_loc
     );
 }
 
-/// A store that simulates lock timeouts for keys that start with `busy`. The two counters hold the remaining
+/// Simulates lock timeouts for keys that start with `busy`. The two counters hold the remaining
 /// failures and the total number of `append` calls.
-struct BusyKeys(MemoryStore, Arc<AtomicUsize>, Arc<AtomicUsize>);
+struct BusyKeys(Arc<AtomicUsize>, Arc<AtomicUsize>);
 
-impl EventStore for BusyKeys {
-    type Family = relaybus::memory::Memory;
-    type Transaction = MemoryTransaction;
-    type Session = MemorySession;
-
-    async fn append<'c>(
+impl Interceptor for BusyKeys {
+    async fn append<'c, S: EventStore>(
         &'c self,
-        handle: &'c mut MemoryTransaction,
+        inner: &'c S,
+        handle: <S::Family as Family>::Handle<'c>,
         batch: &AppendBatch,
     ) -> Result<Appended> {
-        self.2.fetch_add(1, SeqCst);
+        self.1.fetch_add(1, SeqCst);
         let mut keys = batch.events.iter().filter_map(|event| event.order_key());
-        let fails = self.1.load(SeqCst) > 0 && keys.any(|key| key.as_str().starts_with("busy"));
-        self.1.fetch_sub(fails.into(), SeqCst);
+        let fails = self.0.load(SeqCst) > 0 && keys.any(|key| key.as_str().starts_with("busy"));
+        self.0.fetch_sub(fails.into(), SeqCst);
         match fails {
             true => Err(relaybus::Error::store_retryable("lock timeout", "55P03")),
-            false => self.0.append(handle, batch).await,
+            false => inner.append(handle, batch).await,
         }
     }
-
-    forward_store!(0, except append);
 }
 
 #[tokio::test(start_paused = true)]
@@ -477,7 +478,10 @@ async fn a_timer_with_a_locked_key_is_retried_about_once_per_scan() {
         Arc::new(AtomicUsize::new(usize::MAX)),
         Arc::<AtomicUsize>::default(),
     );
-    let store = BusyKeys(service.store.clone(), failures.clone(), appends.clone());
+    let store = Intercepted::new(
+        service.store.clone(),
+        BusyKeys(failures.clone(), appends.clone()),
+    );
     let (api, firing) = (
         service.worker().build().unwrap(),
         RelayBus::builder(store)
@@ -527,10 +531,9 @@ async fn timers_of_one_key_fire_oldest_first_despite_lock_timeouts() {
         let service = Service::new();
         let api = service.worker().build().unwrap();
         let names = set_on(&api, "busy", 120).await;
-        let store = BusyKeys(
+        let store = Intercepted::new(
             service.store.clone(),
-            Arc::new(failures.into()),
-            Arc::default(),
+            BusyKeys(Arc::new(failures.into()), Arc::default()),
         );
         let firing = RelayBus::builder(store)
             .clock(service.clock)
@@ -555,7 +558,10 @@ async fn a_locked_timer_does_not_block_an_earlier_timer_of_the_same_key() {
         .await
         .unwrap();
     // The first append on the key fails, so the timer scan must wait for the key's lock.
-    let store = BusyKeys(service.store.clone(), Arc::new(1.into()), Arc::default());
+    let store = Intercepted::new(
+        service.store.clone(),
+        BusyKeys(Arc::new(1.into()), Arc::default()),
+    );
     let firing = RelayBus::builder(store).clock(service.clock);
     firing.build().unwrap().run_once().await.unwrap();
     open.rollback().await.unwrap();
@@ -613,7 +619,10 @@ impl StoreTransaction for Own {
 impl EventStore for Rewrapped {
     type Family = Self;
     type Transaction = Own;
-    type Session = MemorySession;
+
+    fn parts(&self) -> &Parts {
+        self.0.parts()
+    }
 
     async fn begin(&self, options: &TransactionOptions) -> Result<Own> {
         self.0.begin(options).await.map(Own)
@@ -631,8 +640,6 @@ impl EventStore for Rewrapped {
     ) -> Result<Settled> {
         self.0.complete_in(&mut open.0, done, now).await
     }
-
-    forward_store!(0, except begin, append, complete_in);
 }
 
 #[tokio::test(start_paused = true)]

@@ -290,7 +290,7 @@ async fn drain<B: Base>(
         std::thread::sleep(LOOK);
         fleet.look(Duration::ZERO)?;
     }
-    bus.store().close().await?;
+    bus.store().parts().backend.close().await?;
     Ok(())
 }
 

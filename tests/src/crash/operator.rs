@@ -91,7 +91,7 @@ async fn store_long_ago<B: Base>(
     let mut envelope = Envelope::new(id, EventType::new(event_type)?, "crash", payload, then);
     envelope.key = key.map(OrderingKey::new).transpose()?;
     let batch = AppendBatch::new(vec![NewEvent::new(envelope, handlers.into(), then)], then);
-    store.append_alone(&batch).await.map(drop)
+    store.parts().outbox.append_alone(&batch).await.map(drop)
 }
 
 async fn work<B: Base>(
@@ -149,7 +149,7 @@ async fn work<B: Base>(
     for record in admin.actions(None, 1_000).await? {
         *deeds.changed.entry(record.action.verb()).or_default() += record.count;
     }
-    bus.store().close().await?;
+    bus.store().parts().backend.close().await?;
     Ok(deeds)
 }
 

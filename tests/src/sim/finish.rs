@@ -84,6 +84,7 @@ async fn requeue_parked(world: &World) {
         world.say("--", format_args!("requeues {id}"));
         world
             .store
+            .parts()
             .requeue(&[id], world.wall())
             .await
             .expect("the in-memory store");
@@ -96,7 +97,7 @@ async fn is_backfilled(world: &World) -> bool {
     if !world.plan.features.backfill {
         return true;
     }
-    let admin = world.store.operate().expect("the in-memory store");
+    let admin = &*world.store.parts().admin;
     world.model(|model| model.subscribed.contains("late") && model.missing_backfill().is_none())
         && admin.pauses().await.is_ok_and(|pauses| pauses.is_empty())
 }
@@ -231,6 +232,7 @@ async fn check_store(world: &World) {
     let now = world.wall();
     let statistics = world
         .store
+        .parts()
         .statistics(now)
         .await
         .expect("the in-memory store");
@@ -246,6 +248,8 @@ async fn check_store(world: &World) {
     loop {
         let page = world
             .store
+            .parts()
+            .admin
             .list_deliveries(&query, now)
             .await
             .expect("the in-memory store");

@@ -5,13 +5,15 @@
 
 use std::sync::Arc;
 
-use relaybus::memory::MemorySession;
+use relaybus::event::EventId;
+use relaybus::store::operate::{AdminStore, Answer, Change, Page, Record, Step};
 use relaybus::store::subscriptions::SubscriptionStore;
-use relaybus::store::timers::{StoredTimer, TimerFound, TimerWrite};
+use relaybus::store::timers::{StoredTimer, TimerFound, TimerQuery, TimerWrite};
 use relaybus::store::{
-    AppendBatch, Appended, Capabilities, Completed, DeliveryId, EraseRequest, EventStore, Lease,
-    LeaseState, Requeued, SessionRequest, Settled, Settlement, TransactionOptions, Turn,
-    TurnRequest, TypeRef, Verdict, WakeUp, WatchGuard, forward_store,
+    AppendBatch, Appended, Backend, Capabilities, Completed, DeliveryId, EraseRequest, EventStore,
+    Interceptor, Lease, LeaseState, Outbox, Part, Parts, PurgeRequest, Purged, Requeued,
+    RetentionStore, SessionRequest, Settled, Settlement, StoreSession, TransactionOptions, Turn,
+    TurnRequest, TypeRef, Verdict, WakeUp, WatchGuard,
 };
 use relaybus::{MemoryStore, Result, clock::Timestamp};
 
@@ -23,25 +25,49 @@ use super::transaction::{SimTransaction, Simulated};
 
 /// One process's connection to the shared store.
 pub(crate) struct SimStore {
+    link: Link,
+    parts: Parts,
+}
+
+impl std::ops::Deref for SimStore {
+    type Target = Link;
+
+    fn deref(&self) -> &Link {
+        &self.link
+    }
+}
+
+/// The parts of a [`SimStore`].
+#[derive(Clone)]
+pub(crate) struct Link {
     pub(super) inner: MemoryStore,
     pub(super) process: Arc<Process>,
 }
 
 /// A session, with the claims whose response was lost.
-pub(crate) struct SimSession {
-    inner: MemorySession,
+struct SimSession {
+    inner: Box<dyn StoreSession>,
     number: usize,
     unanswered: Vec<Lease>,
 }
 
+struct OpenSession(Link, SimSession);
+
 impl SimStore {
     pub(crate) fn of(process: &Arc<Process>) -> Self {
-        Self {
+        let link = Link {
             inner: process.world.store.clone(),
             process: process.clone(),
-        }
+        };
+        let shared = Arc::new(link.clone());
+        let mut parts: Parts = link.inner.parts().intercepted(shared.clone());
+        (parts.outbox, parts.retention, parts.subscriptions) =
+            (shared.clone(), shared.clone(), shared);
+        Self { link, parts }
     }
+}
 
+impl Link {
     fn say(&self, what: std::fmt::Arguments<'_>) {
         self.process.say(what);
     }
@@ -62,9 +88,9 @@ impl SimStore {
         }
         // Release in reverse order, because releasing a delivery also releases the rest of its run.
         for settlement in unknown.into_iter().rev() {
-            let answers = self
+            let answers = session
                 .inner
-                .settle(&mut session.inner, std::slice::from_ref(&settlement), now)
+                .settle(std::slice::from_ref(&settlement), now)
                 .await?;
             if answers == [Settled::Applied] {
                 let name = name_of(&settlement.lease);
@@ -91,11 +117,11 @@ impl SimStore {
                 let mut early = TurnRequest::new(request.now);
                 early.steady = request.steady.after(std::time::Duration::from_secs(60));
                 early.sweep = true;
-                self.inner.turn(&mut session.inner, &early).await?;
+                session.inner.turn(&early).await?;
             }
             _ => {}
         }
-        let turn = self.inner.turn(&mut session.inner, &request).await;
+        let turn = session.inner.turn(&request).await;
         let mut turn = match turn {
             Ok(turn) => turn,
             Err(error) => {
@@ -170,7 +196,7 @@ impl SimStore {
         }
     }
 
-    pub(super) async fn call<T>(
+    pub(super) async fn send<T>(
         &self,
         what: &str,
         work: impl Future<Output = Result<T>>,
@@ -201,7 +227,7 @@ impl SimStore {
             }),
             _ => {}
         }
-        let mut answers = self.inner.settle(&mut session.inner, &sent, now).await?;
+        let mut answers = session.inner.settle(&sent, now).await?;
         answers.resize(settlements.len(), Settled::Applied);
         for (settlement, answer) in settlements.iter().zip(&answers) {
             let verdict = match &settlement.verdict {
@@ -239,22 +265,9 @@ fn label(lease: &Lease) -> String {
 impl EventStore for SimStore {
     type Family = Simulated;
     type Transaction = SimTransaction;
-    type Session = SimSession;
 
-    fn name(&self) -> &'static str {
-        "simulated"
-    }
-
-    fn capabilities(&self) -> Capabilities {
-        let mut capabilities = self.inner.capabilities();
-        capabilities.several_processes = true;
-        capabilities.reports_commits = self.process.world.plan.wakes == 100;
-        capabilities
-    }
-
-    fn handles(&self) -> &'static [TypeRef] {
-        const HANDLES: &[TypeRef] = &[TypeRef::of::<SimTransaction>()];
-        HANDLES
+    fn parts(&self) -> &Parts {
+        &self.parts
     }
 
     async fn begin(&self, options: &TransactionOptions) -> Result<SimTransaction> {
@@ -284,33 +297,12 @@ impl EventStore for SimStore {
         self.answer("append", fate, answer).await
     }
 
-    async fn append_alone(&self, batch: &AppendBatch) -> Result<Appended> {
-        let fate = self.process.send("append alone").await?;
-        let answer = match self.mutation() {
-            Mutation::DropPublishes => Ok(Appended::default()),
-            _ => self.inner.append_alone(batch).await,
-        };
-        if answer.is_err() {
-            return self.answer("append alone", fate, answer).await;
-        }
-        self.process
-            .world
-            .model(|model| model.appended(&batch.events));
-        let ids: Vec<&str> = batch
-            .events
-            .iter()
-            .map(|event| event.envelope.id.as_str())
-            .collect();
-        self.say(format_args!("PUBLISHED {ids:?} by itself"));
-        self.answer("append alone", fate, answer).await
-    }
-
     async fn put_timer<'c>(
         &'c self,
         transaction: &'c mut SimTransaction,
         timer: &'c TimerWrite<'c>,
     ) -> Result<TimerFound> {
-        self.call("put timer", transaction.timers.put(&self.process, timer))
+        self.send("put timer", transaction.timers.put(&self.process, timer))
             .await
     }
 
@@ -320,61 +312,11 @@ impl EventStore for SimStore {
         names: &'c [&'c str],
         now: Timestamp,
     ) -> Result<Vec<StoredTimer>> {
-        self.call(
+        self.send(
             "take timers",
             transaction.timers.take_due(&self.process, names, now),
         )
         .await
-    }
-
-    async fn open_session(&self, request: &SessionRequest) -> Result<SimSession> {
-        let fate = self.process.send("open session").await?;
-        let mut request: SessionRequest = request.clone();
-        if self.mutation() == Mutation::ForgetParking {
-            request.parking = Default::default();
-        }
-        let inner = self.inner.open_session(&request).await?;
-        let process = self.process.name.clone();
-        let number = self.process.world.model(|model| {
-            let expires_at = request.steady.after(request.lease);
-            model.sessions.push(Session {
-                process,
-                expires_at,
-                ended: None,
-            });
-            model.sessions.len() - 1
-        });
-        self.say(format_args!("opens session {number}"));
-        self.answer(
-            "open session",
-            fate,
-            Ok(SimSession {
-                inner,
-                number,
-                unanswered: Vec::new(),
-            }),
-        )
-        .await
-    }
-
-    async fn turn(&self, session: &mut SimSession, request: &TurnRequest<'_>) -> Result<Turn> {
-        let fate = self.process.send("turn").await?;
-        let answer = self.turn_now(session, request).await;
-        let answer = self.answer("turn", fate, answer).await?;
-        // The response has arrived, so the dispatcher is now responsible for these deliveries.
-        session.unanswered.clear();
-        Ok(answer)
-    }
-
-    async fn settle(
-        &self,
-        session: &mut SimSession,
-        settlements: &[Settlement],
-        now: Timestamp,
-    ) -> Result<Vec<Settled>> {
-        let fate = self.process.send("settle").await?;
-        let answer = self.settle_now(session, settlements, now).await;
-        self.answer("settle", fate, answer).await
     }
 
     async fn complete_in(
@@ -397,26 +339,53 @@ impl EventStore for SimStore {
         }
         self.answer("complete in transaction", fate, answer).await
     }
+}
 
-    async fn inspect(&self, lease: &Lease) -> Result<LeaseState> {
-        let fate = self.process.send("inspect").await?;
-        let answer = self.inner.inspect(lease).await;
-        self.say(format_args!("inspects {} -> {answer:?}", label(lease)));
-        self.answer("inspect", fate, answer).await
+impl Interceptor for Link {
+    async fn call<'a, T: Send + 'a>(
+        &'a self,
+        part: Part,
+        name: &'static str,
+        work: impl Future<Output = Result<T>> + Send + 'a,
+    ) -> Result<T> {
+        let fails = matches!(
+            name,
+            "list_deliveries" | "list_events" | "statistics" | "backlog"
+        );
+        if part == Part::Admin && !fails {
+            return work.await;
+        }
+        self.send(name, work).await
     }
 
-    async fn close_session(&self, session: SimSession, now: Timestamp) -> Result<()> {
-        let fate = self.process.send("close session").await?;
-        let number = session.number;
-        let answer = self.inner.close_session(session.inner, now).await;
-        self.process.world.model(|model| model.closed(number));
-        self.say(format_args!("closes session {number}"));
-        self.answer("close session", fate, answer).await
+    fn name(&self, _: &dyn Backend) -> &'static str {
+        "simulated"
     }
 
-    async fn requeue(&self, ids: &[DeliveryId], now: Timestamp) -> Result<Vec<Requeued>> {
+    fn capabilities(&self, inner: &dyn Backend) -> Capabilities {
+        let mut capabilities = inner.capabilities();
+        capabilities.several_processes = true;
+        capabilities.reports_commits = self.process.world.plan.wakes == 100;
+        capabilities
+    }
+
+    fn handles(&self, _: &dyn Backend) -> &'static [TypeRef] {
+        const HANDLES: &[TypeRef] = &[TypeRef::of::<SimTransaction>()];
+        HANDLES
+    }
+
+    fn force_close(&self, _: &dyn Backend) {
+        self.say(format_args!("closes the store by force"));
+    }
+
+    async fn requeue(
+        &self,
+        _: &dyn AdminStore,
+        ids: &[DeliveryId],
+        now: Timestamp,
+    ) -> Result<Vec<Requeued>> {
         let fate = self.process.send("requeue").await?;
-        let answer = self.inner.requeue(ids, now).await?;
+        let answer = self.inner.parts().requeue(ids, now).await?;
         for (id, answer) in ids.iter().zip(&answer) {
             self.say(format_args!("requeues {id} -> {answer:?}"));
             if *answer == Requeued::Requeued {
@@ -427,44 +396,173 @@ impl EventStore for SimStore {
         self.answer("requeue", fate, Ok(answer)).await
     }
 
-    async fn watch(&self, wake: WakeUp) -> Result<Option<WatchGuard>> {
-        let fate = self.process.send("watch").await?;
-        let process = self.process.clone();
-        let wakes = process.world.plan.wakes;
-        let heard = move || {
-            if process.gate.is_open() && process.world.happens(wakes, 100) {
-                wake();
-            }
-        };
-        let guard = self.inner.watch(Arc::new(heard)).await;
-        self.answer("watch", fate, guard).await
+    async fn step(&self, inner: &dyn AdminStore, step: &Step) -> Result<Record> {
+        match &step.changes[..] {
+            [
+                (
+                    change
+                    @ (Change::Deliver(..) | Change::DiscardPending(_) | Change::EndPause(_)),
+                    _,
+                ),
+            ] => self.send("backfill", self.backfill(step, change)).await,
+            _ => inner.step(step).await,
+        }
     }
+}
 
-    async fn erase_payloads(&self, request: &EraseRequest<'_>) -> Result<u64> {
-        let erase = async {
-            let count: u64 = self.inner.erase_payloads(request).await?;
-            self.say(format_args!("erases {count} events"));
+impl Outbox for Link {
+    fn append_alone<'a>(&'a self, batch: &'a AppendBatch) -> Answer<'a, Appended> {
+        Box::pin(async move {
+            let fate = self.process.send("append alone").await?;
+            let answer = match self.mutation() {
+                Mutation::DropPublishes => Ok(Appended::default()),
+                _ => self.inner.parts().outbox.append_alone(batch).await,
+            };
+            if answer.is_err() {
+                return self.answer("append alone", fate, answer).await;
+            }
             self.process
                 .world
-                .model(|model| model.erased(request, count));
-            Ok(count)
-        };
-        self.call("erase", erase).await
+                .model(|model| model.appended(&batch.events));
+            let ids: Vec<&str> = batch
+                .events
+                .iter()
+                .map(|event| event.envelope.id.as_str())
+                .collect();
+            self.say(format_args!("PUBLISHED {ids:?} by itself"));
+            self.answer("append alone", fate, answer).await
+        })
     }
 
-    fn subscription_store(&self) -> Option<&dyn SubscriptionStore> {
-        Some(self)
+    fn open_session<'a>(
+        &'a self,
+        request: &'a SessionRequest,
+    ) -> Answer<'a, Box<dyn StoreSession>> {
+        Box::pin(async move {
+            let fate = self.process.send("open session").await?;
+            let mut request: SessionRequest = request.clone();
+            if self.mutation() == Mutation::ForgetParking {
+                request.parking = Default::default();
+            }
+            let inner = self.inner.parts().outbox.open_session(&request).await?;
+            let process = self.process.name.clone();
+            let number = self.process.world.model(|model| {
+                let expires_at = request.steady.after(request.lease);
+                model.sessions.push(Session {
+                    process,
+                    expires_at,
+                    ended: None,
+                });
+                model.sessions.len() - 1
+            });
+            self.say(format_args!("opens session {number}"));
+            self.answer(
+                "open session",
+                fate,
+                Ok(Box::new(OpenSession(
+                    self.clone(),
+                    SimSession {
+                        inner,
+                        number,
+                        unanswered: Vec::new(),
+                    },
+                )) as Box<dyn StoreSession>),
+            )
+            .await
+        })
     }
 
-    fn force_close(&self) {
-        self.say(format_args!("closes the store by force"));
+    fn inspect<'a>(&'a self, lease: &'a Lease) -> Answer<'a, LeaseState> {
+        Box::pin(async move {
+            let fate = self.process.send("inspect").await?;
+            let answer = self.inner.parts().outbox.inspect(lease).await;
+            self.say(format_args!("inspects {} -> {answer:?}", label(lease)));
+            self.answer("inspect", fate, answer).await
+        })
     }
 
-    forward_store!(
-        inner,
-        through call,
-        except name, capabilities, handles, begin, append, append_alone, open_session, turn, settle,
-        complete_in, inspect, close_session, requeue, watch, server_time, erase_payloads, subscription_store, force_close,
-        put_timer, take_timers
-    );
+    fn watch(&self, wake: WakeUp) -> Answer<'_, Option<WatchGuard>> {
+        Box::pin(async move {
+            let fate = self.process.send("watch").await?;
+            let process = self.process.clone();
+            let wakes = process.world.plan.wakes;
+            let heard = move || {
+                if process.gate.is_open() && process.world.happens(wakes, 100) {
+                    wake();
+                }
+            };
+            let guard = self.inner.parts().outbox.watch(Arc::new(heard)).await;
+            self.answer("watch", fate, guard).await
+        })
+    }
+
+    fn list_timers<'a>(&'a self, query: &'a TimerQuery) -> Answer<'a, Vec<StoredTimer>> {
+        Box::pin(self.send("list_timers", self.inner.parts().outbox.list_timers(query)))
+    }
+}
+
+impl StoreSession for OpenSession {
+    fn turn<'a>(&'a mut self, request: &'a TurnRequest<'a>) -> Answer<'a, Turn> {
+        Box::pin(async move {
+            let Self(store, session) = self;
+            let fate = store.process.send("turn").await?;
+            let answer = store.turn_now(session, request).await;
+            let answer = store.answer("turn", fate, answer).await?;
+            // The response has arrived, so the dispatcher is now responsible for these deliveries.
+            session.unanswered.clear();
+            Ok(answer)
+        })
+    }
+
+    fn settle<'a>(
+        &'a mut self,
+        settlements: &'a [Settlement],
+        now: Timestamp,
+    ) -> Answer<'a, Vec<Settled>> {
+        Box::pin(async move {
+            let Self(store, session) = self;
+            let fate = store.process.send("settle").await?;
+            let answer = store.settle_now(session, settlements, now).await;
+            store.answer("settle", fate, answer).await
+        })
+    }
+
+    fn close(self: Box<Self>, now: Timestamp) -> Answer<'static, ()> {
+        Box::pin(async move {
+            let Self(store, session) = *self;
+            let fate = store.process.send("close session").await?;
+            let number = session.number;
+            let answer = session.inner.close(now).await;
+            store.process.world.model(|model| model.closed(number));
+            store.say(format_args!("closes session {number}"));
+            store.answer("close session", fate, answer).await
+        })
+    }
+}
+
+impl RetentionStore for Link {
+    fn purge<'a>(&'a self, request: &'a PurgeRequest) -> Answer<'a, Purged> {
+        Box::pin(self.send("purge", self.inner.parts().retention.purge(request)))
+    }
+
+    fn erase_payloads<'a>(&'a self, request: &'a EraseRequest<'a>) -> Answer<'a, u64> {
+        Box::pin(async move {
+            let erase = async {
+                let count: u64 = self.inner.parts().retention.erase_payloads(request).await?;
+                self.say(format_args!("erases {count} events"));
+                self.process
+                    .world
+                    .model(|model| model.erased(request, count));
+                Ok(count)
+            };
+            self.send("erase", erase).await
+        })
+    }
+
+    fn unerased_events<'a>(&'a self, after: Option<&'a str>) -> Answer<'a, Page<EventId>> {
+        Box::pin(self.send(
+            "unerased_events",
+            self.inner.parts().retention.unerased_events(after),
+        ))
+    }
 }

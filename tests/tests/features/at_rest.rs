@@ -76,7 +76,13 @@ pub(crate) async fn payloads_are_stored_encrypted_and_later_erased(database: &Te
     );
     let reader = database.open().await;
     let stored = async || -> Vec<String> {
-        let events = reader.list_events(&EventQuery::all()).await.unwrap().events;
+        let events = reader
+            .parts()
+            .admin
+            .list_events(&EventQuery::all())
+            .await
+            .unwrap()
+            .events;
         events
             .iter()
             .map(|event| event.payload.as_str().to_owned())

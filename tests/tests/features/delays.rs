@@ -124,8 +124,8 @@ pub(crate) async fn a_delayed_event_waits_behind_what_was_published_before_it_wa
     until("the delayed event has joined its key or run", async || {
         let located = bus
             .store()
-            .operate()
-            .unwrap()
+            .parts()
+            .admin
             .locate(&delayed)
             .await
             .unwrap()

@@ -18,7 +18,7 @@ const RUNS: u32 = 1_500;
 pub(crate) async fn every_purge_removes_old_reports_and_keeps_the_totals(database: &TestDatabase) {
     let bus = RelayBus::builder(database.open().await).build().unwrap();
     bus.store().setup().await.unwrap();
-    let (admin, store) = (bus.admin(), bus.store().operate().unwrap());
+    let (admin, store) = (bus.admin(), &*bus.store().parts().admin);
     let now = admin.figures(Duration::ZERO).await.unwrap().points[0].at;
     let count = async |kind| store.reports(kind, ALWAYS, 10_000).await.unwrap().len();
     let by_bus = async || _ = bus.purge_expired().await.unwrap();

@@ -93,7 +93,7 @@ async fn publish(database: &TestDatabase, events: impl Iterator<Item = (usize, b
 }
 
 /// Runs a worker until only dead letters are left, and returns their keys, or `None` if it crashes. With
-/// `dies_in_settle`, it crashes in its first call of `EventStore::settle`.
+/// `dies_in_settle`, it crashes in its first call of `StoreSession::settle`.
 fn work(database: &TestDatabase, seen: &Arc<Seen>, dies_in_settle: bool) -> Option<Vec<String>> {
     let worker = async {
         let plan: FaultPlan = FaultPlan::new();

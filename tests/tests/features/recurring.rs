@@ -6,7 +6,8 @@ use relaybus::bus::RelayBusBuilder;
 use relaybus::clock::Timestamp;
 use relaybus::recurring::{CatchUp, Cron, Recurring};
 use relaybus::store::{
-    AnyFamily, AnySession, AnyStore, EventStore, Turn, TurnRequest, forward_store,
+    AnyFamily, AnyStore, EventStore, Intercepted, Interceptor, Outbox, StoreSession, Turn,
+    TurnRequest,
 };
 use relaybus::{AnyTransaction, Error, Event, Handler, RelayBus, Result};
 use relaybus_testing::published;
@@ -18,24 +19,24 @@ use crate::checks::until;
 pub(crate) const DAY: Duration = Duration::from_secs(86_400);
 
 /// A store whose server's clock shows a fixed time.
-pub(crate) struct AtTime(AnyStore, Timestamp);
+pub(crate) type AtTime = Intercepted<AnyStore, FixedTime>;
 
-impl EventStore for AtTime {
-    type Family = AnyFamily;
-    type Transaction = AnyTransaction;
-    type Session = AnySession;
+pub(crate) struct FixedTime(Timestamp);
 
-    async fn server_time(&self) -> Result<Option<Timestamp>> {
-        Ok(Some(self.1))
+impl Interceptor for FixedTime {
+    async fn server_time(&self, _: &dyn Outbox) -> relaybus::Result<Option<Timestamp>> {
+        Ok(Some(self.0))
     }
 
-    async fn turn(&self, session: &mut AnySession, request: &TurnRequest<'_>) -> Result<Turn> {
-        let mut turn = self.0.turn(session, request).await?;
+    async fn turn(
+        &self,
+        session: &mut dyn StoreSession,
+        request: &TurnRequest<'_>,
+    ) -> Result<Turn> {
+        let mut turn = session.turn(request).await?;
         turn.store_time = None;
         Ok(turn)
     }
-
-    forward_store!(0, except server_time, turn);
 }
 
 fn schedule(expression: &str) -> Recurring {
@@ -58,7 +59,7 @@ pub(crate) async fn prepare(database: &TestDatabase) -> Timestamp {
 }
 
 pub(crate) async fn at_time(database: &TestDatabase, time: Timestamp) -> RelayBusBuilder<AtTime> {
-    RelayBus::builder(AtTime(database.open().await, time))
+    RelayBus::builder(AtTime::new(database.open().await, FixedTime(time)))
 }
 
 /// Drains a bus whose clock shows `time`, so that the store records `schedule` as last checked then.

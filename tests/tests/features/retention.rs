@@ -59,7 +59,13 @@ impl<'a> Scene<'a> {
 
     async fn payloads(&self) -> Vec<String> {
         let store = self.0.open().await;
-        let events = store.list_events(&EventQuery::all()).await.unwrap().events;
+        let events = store
+            .parts()
+            .admin
+            .list_events(&EventQuery::all())
+            .await
+            .unwrap()
+            .events;
         Vec::from_iter(events.iter().map(|one| one.payload.as_str().to_owned()))
     }
 }

@@ -8,7 +8,7 @@ use std::time::Duration;
 use relaybus::bus::{RelayBusBuilder, RetainPayloads, RetentionOptions};
 use relaybus::clock::Timestamp;
 use relaybus::store::timers::{StoredTimer, TimerQuery};
-use relaybus::store::{AnyFamily, AnySession, AnyStore, EventStore, forward_store};
+use relaybus::store::{AnyFamily, AnyStore, EventStore, Intercepted, Interceptor, Part};
 use relaybus::{
     AnyTransaction, DispatcherOptions, Envelope, Error, Event, Handler, RelayBus, Result, Route,
 };
@@ -47,27 +47,25 @@ fn paid(order: &str) -> Paid {
 }
 
 /// A store in which every fifth `take_timers` call deletes the timers and then returns an error.
-struct Lossy(AnyStore, AtomicUsize);
+type Lossy = Intercepted<AnyStore, Losses>;
 
-impl EventStore for Lossy {
-    type Family = AnyFamily;
-    type Transaction = AnyTransaction;
-    type Session = AnySession;
+struct Losses(AtomicUsize);
 
-    async fn take_timers<'c>(
-        &'c self,
-        transaction: &'c mut AnyTransaction,
-        names: &'c [&'c str],
-        now: Timestamp,
-    ) -> Result<Vec<StoredTimer>> {
-        let taken: Vec<StoredTimer> = self.0.take_timers(transaction, names, now).await?;
-        match self.1.fetch_add(1, SeqCst) % 5 {
-            4 => Err(Error::SerializationFailure { source: None }),
-            _ => Ok(taken),
+impl Interceptor for Losses {
+    const KEEPS_CLOCK: bool = true;
+
+    async fn call<'a, T: Send + 'a>(
+        &'a self,
+        _: Part,
+        name: &'static str,
+        work: impl Future<Output = relaybus::Result<T>> + Send + 'a,
+    ) -> relaybus::Result<T> {
+        let result: T = work.await?;
+        if name == "take_timers" && self.0.fetch_add(1, SeqCst) % 5 == 4 {
+            return Err(Error::SerializationFailure { source: None });
         }
+        Ok(result)
     }
-
-    forward_store!(0, except take_timers);
 }
 
 type Seen = Arc<Mutex<Vec<Envelope>>>;
@@ -96,6 +94,8 @@ fn by_order(events: &[Envelope]) -> HashMap<String, Vec<&str>> {
 async fn timers_left(bus: &RelayBus) -> Vec<String> {
     let all = bus
         .store()
+        .parts()
+        .outbox
         .list_timers(&TimerQuery::new(Timestamp::MAX, 1_000))
         .await;
     all.unwrap().into_iter().map(|timer| timer.name).collect()
@@ -140,7 +140,11 @@ async fn order(bus: &RelayBus, number: usize) -> Vec<&'static str> {
     loop {
         return match pay(bus, number, commits).await {
             // Only MongoDB reports a conflict instead of waiting.
-            Err(Error::SerializationFailure { .. }) if bus.store().name() == "mongodb" => continue,
+            Err(Error::SerializationFailure { .. })
+                if bus.store().parts().backend.name() == "mongodb" =>
+            {
+                continue;
+            }
             Err(error) => panic!("a payment failed: {error:?}"),
             Ok(_) if !commits => vec!["overdue.v1"],
             Ok(true) => vec!["paid.v1"],
@@ -163,9 +167,9 @@ pub(crate) async fn a_timer_is_never_both_cancelled_and_fired(database: &TestDat
             .route(route)
     };
     let open = async || {
-        RelayBus::builder(Lossy(
+        RelayBus::builder(Lossy::new(
             store_with_timers(database).await,
-            AtomicUsize::new(0),
+            Losses(AtomicUsize::new(0)),
         ))
     };
     let worker: RelayBus = service(open().await)
@@ -329,6 +333,8 @@ pub(crate) async fn timers_outlast_thirty_days_of_purging_and_erasing(database: 
     }
     let stored = bus
         .store()
+        .parts()
+        .outbox
         .list_timers(&TimerQuery::new(Timestamp::MAX, 9))
         .await
         .unwrap();
@@ -365,7 +371,7 @@ pub(crate) async fn a_publisher_with_a_wrong_clock_schedules_by_the_servers_cloc
 ) {
     const HOUR: Duration = Duration::from_secs(3_600);
     let store = store_with_timers(database).await;
-    let now = store.server_time().await.unwrap().unwrap();
+    let now = store.parts().outbox.server_time().await.unwrap().unwrap();
     let fast = relaybus::clock::VirtualClock::starting_at(now.after(2 * HOUR));
     let bus = RelayBus::builder(store)
         .clock(fast)

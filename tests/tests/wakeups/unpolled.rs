@@ -5,7 +5,10 @@ use std::time::Duration;
 
 use relaybus::bus::RelayBusBuilder;
 use relaybus::clock::Timestamp;
-use relaybus::store::{EventStore, Settled, Settlement, Turn, TurnRequest, Verdict, forward_store};
+use relaybus::store::{
+    EventStore, Intercepted, Interceptor, Settled, Settlement, StoreSession, Turn, TurnRequest,
+    Verdict,
+};
 use relaybus::{DispatcherOptions, RelayBus, Result};
 use relaybus_servers::wait::Wait;
 
@@ -16,8 +19,9 @@ pub(crate) enum Fault {
     LeavesOutAHandler,
 }
 
-pub(crate) struct Unpolled<S> {
-    inner: S,
+pub(crate) type Unpolled<S> = Intercepted<S, NoPolls>;
+
+pub(crate) struct NoPolls {
     fault: Option<Fault>,
     wants_sweep: AtomicBool,
     pub(crate) claims: AtomicUsize,
@@ -28,12 +32,14 @@ pub(crate) fn builder<S: EventStore>(
     options: DispatcherOptions,
     fault: Option<Fault>,
 ) -> RelayBusBuilder<Unpolled<S>> {
-    let store = Unpolled {
+    let store = Unpolled::new(
         inner,
-        fault,
-        wants_sweep: false.into(),
-        claims: 0.into(),
-    };
+        NoPolls {
+            fault,
+            wants_sweep: false.into(),
+            claims: 0.into(),
+        },
+    );
     RelayBus::builder(store)
         .dispatcher(options.poll_interval("1h").lease("6h"))
         .reports(false)
@@ -62,15 +68,13 @@ pub(crate) fn request_sweep<S: EventStore>(worker: &RelayBus<Unpolled<S>>) {
     worker.wake();
 }
 
-impl<S: EventStore> EventStore for Unpolled<S> {
-    type Family = S::Family;
-    type Transaction = S::Transaction;
-    type Session = S::Session;
+impl Interceptor for NoPolls {
+    const KEEPS_CLOCK: bool = true;
 
-    async fn turn<'a>(
-        &'a self,
-        session: &'a mut S::Session,
-        request: &'a TurnRequest<'a>,
+    async fn turn(
+        &self,
+        session: &mut dyn StoreSession,
+        request: &TurnRequest<'_>,
     ) -> Result<Turn> {
         let (mut request, sweeps) = (request.clone(), self.wants_sweep.load(SeqCst));
         request.sweep |= sweeps;
@@ -80,7 +84,7 @@ impl<S: EventStore> EventStore for Unpolled<S> {
         {
             claim.handlers = &claim.handlers[1..];
         }
-        let mut turn = self.inner.turn(session, &request).await?;
+        let mut turn = session.turn(&request).await?;
         turn.look_again = None;
         if let (Some(claim), Some(Fault::AlwaysCaughtUp)) = (request.claim, self.fault) {
             turn.wakes_by_name = true;
@@ -95,10 +99,10 @@ impl<S: EventStore> EventStore for Unpolled<S> {
     }
 
     /// Makes retries due at once, because only a poll finds those that become due later.
-    async fn settle<'a>(
-        &'a self,
-        session: &'a mut S::Session,
-        settlements: &'a [Settlement],
+    async fn settle(
+        &self,
+        session: &mut dyn StoreSession,
+        settlements: &[Settlement],
         now: Timestamp,
     ) -> Result<Vec<Settled>> {
         let mut settlements = settlements.to_vec();
@@ -109,8 +113,6 @@ impl<S: EventStore> EventStore for Unpolled<S> {
                 *due_at = now;
             }
         }
-        self.inner.settle(session, &settlements, now).await
+        session.settle(&settlements, now).await
     }
-
-    forward_store!(inner, except turn, settle);
 }

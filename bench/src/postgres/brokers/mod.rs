@@ -258,6 +258,8 @@ async fn send(
             .iter()
             .map(|event| NewEvent::new(event.clone(), handlers.clone(), now));
         store
+            .parts()
+            .outbox
             .append_alone(&AppendBatch::new(some.collect(), now))
             .await?;
     }

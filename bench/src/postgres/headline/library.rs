@@ -37,14 +37,14 @@ pub(super) async fn measure(
     testbed.settle().await?;
     let effort = time_publishers(cell, publish).await?;
     let measured: Measurement = testbed.measurement(effort);
-    bus.store().close().await?;
+    bus.store().parts().backend.close().await?;
     Ok(measured)
 }
 
 /// Runs the testbed's cell after the tuning guide's statement for LZ4.
 pub(super) async fn measure_lz4(testbed: &mut Testbed) -> Result<Measurement, BoxError> {
     let bus: RelayBus<PostgresStore> = open(&testbed.url, HandlerForm::Single).await?;
-    bus.store().close().await?;
+    bus.store().parts().backend.close().await?;
     let alter = "ALTER TABLE relaybus_events ALTER COLUMN payload SET COMPRESSION lz4";
     testbed.connection.execute(alter).await?;
     measure(testbed, HandlerForm::Single).await
@@ -69,7 +69,7 @@ pub(super) async fn measure_supplied(testbed: &mut Testbed) -> Result<Measuremen
 pub(super) async fn fill(testbed: &Testbed, form: HandlerForm) -> Result<(), BoxError> {
     let publisher: RelayBus<PostgresStore> = open(&testbed.url, form).await?;
     bus::fill(&publisher, testbed.cell).await?;
-    Ok(publisher.store().close().await?)
+    Ok(publisher.store().parts().backend.close().await?)
 }
 
 /// Measures how long `bus` takes to handle the backlog.

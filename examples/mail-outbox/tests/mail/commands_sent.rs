@@ -102,7 +102,7 @@ async fn measure(rig: &Rig, store: impl EventStore, commands: impl Fn() -> u64) 
     let (idle, polls): (u64, u64) = (commands() - before, polls_since(began));
     println!(
         "{}: {busy} commands for {JOBS} jobs, {idle} in {polls} idle polls",
-        bus.store().name()
+        bus.store().parts().backend.name()
     );
     // The six extra commands allow for the end of the drain and for a lease renewal.
     assert!(idle <= 2 * polls + 6, "{idle} commands in {polls} polls");

@@ -36,7 +36,7 @@ pub(crate) fn with_field(time: &str) -> Document {
 }
 
 impl Operator {
-    pub(crate) async fn list_deliveries(&self, query: &DeliveryQuery) -> Result<DeliveryPage> {
+    pub(crate) async fn deliveries_page(&self, query: &DeliveryQuery) -> Result<DeliveryPage> {
         let limit = query.limit.clamp(1, MAX_PAGE);
         let processing = self.processing().await?;
         let mut commands = self.db.connections.commands(LISTING);
@@ -128,7 +128,7 @@ impl Operator {
         Ok(processing)
     }
 
-    pub(crate) async fn list_events(&self, query: &EventQuery) -> Result<EventPage> {
+    pub(crate) async fn events_page(&self, query: &EventQuery) -> Result<EventPage> {
         let limit = query.limit.clamp(1, MAX_PAGE);
         // A MongoDB range comparison matches only values of the same BSON type, so the two id types need separate
         // queries: string ids are listed first, then UUIDs.

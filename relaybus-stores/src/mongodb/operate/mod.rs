@@ -40,13 +40,20 @@ mod sessions;
 mod step;
 mod subscriptions;
 
+use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
 use relaybus::Result;
 use relaybus::clock::Timestamp;
-use relaybus::store::RateLimit;
-use relaybus::store::operate::{Answer, Count, Counting, DatabaseProblem, DeadRange};
+use relaybus::event::EventId;
+use relaybus::registry::HandlerId;
+use relaybus::store::operate::{
+    AdminStore, Answer, Chain, Count, Counting, DatabaseProblem, DeadGroup, DeadRange, Delivery,
+    EventSearch, Existing, Listing, Located, Page, Pause, Queue, Record, Report, ReportKind,
+    Session, Step, StoredEvent,
+};
+use relaybus::store::{DeliveryId, DeliveryPage, DeliveryQuery, EventPage, EventQuery, RateLimit};
 use tokio::sync::Semaphore;
 
 use super::append::Publisher;
@@ -56,7 +63,6 @@ use super::dispatch::Sessions;
 use super::retention::Retention;
 use super::schema::Schema;
 use super::transaction::Transactions;
-use crate::admin_store::admin_store;
 use crate::optional_steps::index_problem;
 
 /// The timeout of a command that counts without a limit, which can take long on a large outbox.
@@ -65,38 +71,6 @@ const EXACT_COUNT_TIMEOUT: Duration = Duration::from_secs(3_600);
 /// The maximum number of concurrent admin queries. Each occupies a connection, and the driver's default pool has only
 /// ten.
 const MAX_ADMIN_QUERIES: usize = 4;
-
-admin_store! {
-    for Operator;
-    description: Operator::describe;
-    purge_slack: super::retention::purge::COMPLETION_SLACK;
-    lists_newest_first: true;
-    Operator::with_query_permit {
-        queues: Operator::read_queues,
-        count_retries: Operator::read_retries,
-        page: Operator::read_page,
-        parked: Operator::read_parked,
-        locate: Operator::read_located,
-        locate_deliveries: Operator::read_deliveries,
-        chain: Operator::read_chain,
-        dead_groups: Operator::read_groups,
-        count_dead: Operator::read_dead_count,
-        count_completed: Operator::read_completed,
-        events: Operator::read_events,
-        sessions: Operator::read_sessions,
-        pauses: Operator::read_pauses,
-        rate_limits: Operator::read_rate_limits,
-        database_problems: Operator::read_problems,
-        records: Operator::read_records,
-        reports: Operator::read_reports,
-        report_time: Operator::read_report_time,
-    }
-    Operator::boxed {
-        put_reports: Operator::write_reports,
-        delete_reports: Operator::remove_reports,
-        step: Operator::apply_step,
-    }
-}
 
 /// Runs admin queries and actions, and changes subscriptions.
 #[derive(Debug)]
@@ -130,13 +104,6 @@ impl Operator {
         }
     }
 
-    fn describe(&self) -> String {
-        format!(
-            "MongoDB, database {}",
-            self.db.connections.database().name()
-        )
-    }
-
     async fn read_dead_count(&self, range: &DeadRange, counting: Counting) -> Result<Count> {
         self.count("errors", dead::range_filter(range), counting)
             .await
@@ -150,10 +117,6 @@ impl Operator {
         Ok(Vec::from_iter(index_problem(
             &self.schema.missing_index_names().await?,
         )))
-    }
-
-    fn boxed<'a, T>(&'a self, call: impl Future<Output = Result<T>> + Send + 'a) -> Answer<'a, T> {
-        Box::pin(call)
     }
 
     /// Runs an admin query after acquiring a permit from the semaphore that limits concurrent admin queries.
@@ -180,5 +143,152 @@ impl Operator {
                 u64::MAX,
             ),
         }
+    }
+}
+
+impl AdminStore for Operator {
+    fn description(&self) -> String {
+        format!(
+            "MongoDB, database {}",
+            self.db.connections.database().name()
+        )
+    }
+
+    fn queues(&self, counting: Counting, now: Timestamp) -> Answer<'_, Vec<Queue>> {
+        self.with_query_permit(self.read_queues(counting, now))
+    }
+
+    fn count_retries<'a>(
+        &'a self,
+        handler: &'a HandlerId,
+        after: Timestamp,
+        counting: Counting,
+    ) -> Answer<'a, Count> {
+        self.with_query_permit(self.read_retries(handler, after, counting))
+    }
+
+    fn list_deliveries<'a>(
+        &'a self,
+        query: &'a DeliveryQuery,
+        _now: Timestamp,
+    ) -> Answer<'a, DeliveryPage> {
+        Box::pin(self.deliveries_page(query))
+    }
+
+    fn list_events<'a>(&'a self, query: &'a EventQuery) -> Answer<'a, EventPage> {
+        Box::pin(self.events_page(query))
+    }
+
+    fn page<'a>(
+        &'a self,
+        listing: &'a Listing,
+        after: Option<&'a str>,
+        limit: usize,
+    ) -> Answer<'a, Page<Delivery>> {
+        self.with_query_permit(self.read_page(listing, after, limit))
+    }
+
+    fn parked<'a>(
+        &'a self,
+        handler: &'a HandlerId,
+        after: Option<&'a str>,
+        limit: usize,
+    ) -> Answer<'a, Page<Delivery>> {
+        self.with_query_permit(self.read_parked(handler, after, limit))
+    }
+
+    fn locate<'a>(&'a self, event: &'a EventId) -> Answer<'a, Option<Located>> {
+        self.with_query_permit(self.read_located(event))
+    }
+
+    fn locate_deliveries<'a>(&'a self, ids: &'a [DeliveryId]) -> Answer<'a, Vec<Delivery>> {
+        self.with_query_permit(self.read_deliveries(ids))
+    }
+
+    fn chain<'a>(&'a self, delivery: &'a Delivery) -> Answer<'a, Option<Chain>> {
+        self.with_query_permit(self.read_chain(delivery))
+    }
+
+    fn dead_groups<'a>(
+        &'a self,
+        handler: Option<&'a HandlerId>,
+        counted: u64,
+        limit: usize,
+    ) -> Answer<'a, Vec<DeadGroup>> {
+        self.with_query_permit(self.read_groups(handler, counted, limit))
+    }
+
+    fn count_dead<'a>(&'a self, range: &'a DeadRange, counting: Counting) -> Answer<'a, Count> {
+        self.with_query_permit(self.read_dead_count(range, counting))
+    }
+
+    fn count_completed(&self) -> Answer<'_, u64> {
+        self.with_query_permit(self.read_completed())
+    }
+
+    fn events<'a>(
+        &'a self,
+        search: EventSearch<'a>,
+        limit: usize,
+    ) -> Answer<'a, Page<StoredEvent>> {
+        self.with_query_permit(self.read_events(search, limit))
+    }
+
+    fn lists_newest_first(&self) -> bool {
+        true
+    }
+
+    fn sessions(&self, now: Timestamp, steady: Timestamp) -> Answer<'_, Vec<Session>> {
+        self.with_query_permit(self.read_sessions(now, steady))
+    }
+
+    fn pauses(&self) -> Answer<'_, Vec<Pause>> {
+        self.with_query_permit(self.read_pauses())
+    }
+
+    fn rate_limits(&self) -> Answer<'_, Vec<RateLimit>> {
+        self.with_query_permit(self.read_rate_limits())
+    }
+
+    fn database_problems(&self, now: Timestamp) -> Answer<'_, Vec<DatabaseProblem>> {
+        self.with_query_permit(self.read_problems(now))
+    }
+
+    fn step<'a>(&'a self, step: &'a Step) -> Answer<'a, Record> {
+        Box::pin(self.apply_step(step))
+    }
+
+    fn purge_slack(&self) -> Duration {
+        super::retention::purge::COMPLETION_SLACK
+    }
+
+    fn records(&self, before: Option<u64>, limit: usize) -> Answer<'_, Vec<Record>> {
+        self.with_query_permit(self.read_records(before, limit))
+    }
+
+    fn put_reports<'a>(&'a self, reports: &'a [Report], existing: Existing) -> Answer<'a, ()> {
+        Box::pin(self.write_reports(reports, existing))
+    }
+
+    fn reports(
+        &self,
+        kind: ReportKind,
+        range: Range<Timestamp>,
+        limit: usize,
+    ) -> Answer<'_, Vec<Report>> {
+        self.with_query_permit(self.read_reports(kind, range, limit))
+    }
+
+    fn report_time(&self, kind: ReportKind, newer: usize) -> Answer<'_, Option<Timestamp>> {
+        self.with_query_permit(self.read_report_time(kind, newer))
+    }
+
+    fn delete_reports<'a>(
+        &'a self,
+        kind: ReportKind,
+        range: Range<Timestamp>,
+        name: Option<&'a str>,
+    ) -> Answer<'a, ()> {
+        Box::pin(self.remove_reports(kind, range, name))
     }
 }

@@ -9,7 +9,7 @@
 use futures_util::FutureExt;
 use mongodb::bson::{RawDocument, doc, oid::ObjectId};
 use relaybus::Result;
-use relaybus::store::operate::{Edit, Edits, Record};
+use relaybus::store::operate::{Change, Record, Step};
 use relaybus::store::{AfterCrash, StoreTransaction};
 
 use super::Operator;
@@ -34,15 +34,15 @@ struct Done {
 }
 
 impl Operator {
-    pub(super) async fn apply_step(&self, edits: Edits<'_>) -> Result<Record> {
-        if edits.step.steps_before == 0 {
+    pub(super) async fn apply_step(&self, step: &Step) -> Result<Record> {
+        if step.steps_before == 0 {
             // Before an action's first transaction, check that setup has run. Otherwise inserting the audit log entry
             // would create its collection without the unique index that stops a step from being applied twice.
             self.schema.verify().await?;
         }
         let mut backoff = Backoff::new(TIMEOUT);
         loop {
-            match self.try_step(&edits).await {
+            match self.try_step(step).await {
                 Err(error)
                     if (can_retry_transaction(&error) || code_in(&error) == Some(DUPLICATE))
                         && backoff.wait_after(&error).await => {}
@@ -51,8 +51,8 @@ impl Operator {
         }
     }
 
-    async fn try_step(&self, edits: &Edits<'_>) -> Result<Record> {
-        let plan: &str = &edits.step.plan;
+    async fn try_step(&self, step: &Step) -> Result<Record> {
+        let plan: &str = &step.plan;
         let mut transaction = self.transactions.begin_internal(None).await?;
         let mut commands = self
             .db
@@ -61,10 +61,10 @@ impl Operator {
             .inside(&mut transaction);
         let own = Query::on(self.db.connections.actions(), doc! { "plan": plan });
         let mut record = record_in(&commands.fetch(vec![own]).await?.pop().unwrap_or_default());
-        let (mut done, is_next): (Done, bool) = (Done::default(), edits.follows(&record));
+        let (mut done, is_next): (Done, bool) = (Done::default(), step.follows(&record));
         if is_next {
-            done = self.change(&mut commands, edits).boxed().await?;
-            edits.add_to(&mut record, done.affected, done.has_more);
+            done = self.change(&mut commands, step).boxed().await?;
+            step.add_to(&mut record, done.affected, done.has_more);
         }
         if is_next || record.number == 0 {
             self.write_record(&mut commands, plan, &mut record).await?;
@@ -86,28 +86,31 @@ impl Operator {
         Ok(record)
     }
 
-    async fn change(&self, commands: &mut Commands<'_>, edits: &Edits<'_>) -> Result<Done> {
+    async fn change(&self, commands: &mut Commands<'_>, step: &Step) -> Result<Done> {
         let mut done = Done::default();
-        for &(edit, now) in &edits.list {
+        for &(ref change, now) in &step.changes {
             let mut wakes: bool = true;
-            let affected: usize = match edit {
-                Edit::Requeue(letters) => self.requeue(commands, letters, now).await?,
-                Edit::Discard(letters) => {
+            let affected: usize = match change {
+                Change::Requeue(letters) => self.requeue(commands, letters, now).await?,
+                Change::Discard(letters) => {
                     wakes = letters.iter().any(|letter| letter.is_parked);
                     self.discard(commands, letters, is_dead).await?
                 }
-                Edit::DiscardPending(all) => self.discard(commands, all, is_pending).await?,
-                Edit::RunNow(delivery) => self.run_now(commands, delivery, now).await?,
-                Edit::GiveUp(one, error) => self.give_up(commands, one, error, now).await?,
-                Edit::Deliver(to, events) => self.deliver(commands, to, events, now).await?,
-                Edit::Pause(pause) => self.pause(commands, pause).await?,
-                Edit::Resume(target, limited) => self.resume(commands, target, limited).await?,
-                Edit::HandOver(from, to, limit) => {
-                    let moved: Option<usize> = self.hand_over(commands, from, to, limit).await?;
+                Change::DiscardPending(all) => self.discard(commands, all, is_pending).await?,
+                Change::RunNow(delivery) => self.run_now(commands, delivery, now).await?,
+                Change::GiveUp(one, error) => self.give_up(commands, one, error, now).await?,
+                Change::Deliver(to, events) => self.deliver(commands, to, events, now).await?,
+                Change::Pause(pause) => self.pause(commands, pause).await?,
+                Change::Resume(target) | Change::EndPause(target) => {
+                    self.resume(commands, target, change.ends_rate_limits_of())
+                        .await?
+                }
+                Change::HandOver { from, to, limit } => {
+                    let moved: Option<usize> = self.hand_over(commands, from, to, *limit).await?;
                     done.has_more |= moved != Some(0);
                     moved.unwrap_or(0)
                 }
-                Edit::EndSession(owner) => {
+                Change::EndSession(owner) => {
                     let (filter, at_once) = (doc! { "_id": owner }, AfterCrash::default());
                     let takeover = Takeover {
                         at: now,
@@ -118,8 +121,8 @@ impl Operator {
                             .remove_session(commands, filter, &at_once, Some(takeover));
                     ending.await?.into()
                 }
-                Edit::Purge(request) => {
-                    if edits.step.steps_before == 0 {
+                Change::Purge(request) => {
+                    if step.steps_before == 0 {
                         self.retention.set_cursor(None);
                     }
                     let (purged, cursor) = self.retention.purge_by(commands, request).await?;

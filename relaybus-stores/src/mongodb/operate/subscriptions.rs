@@ -8,10 +8,8 @@ use futures_util::{FutureExt, TryStreamExt};
 use mongodb::bson::{Bson, Document, RawDocument, doc};
 use mongodb::options::{ReadConcern, ReadPreference, SelectionCriteria};
 use relaybus::event::EventType;
-use relaybus::store::operate::{Answer, Edits, Page, Record, Step};
-use relaybus::store::subscriptions::{
-    EventSummary, Subscription, SubscriptionChange, SubscriptionStore,
-};
+use relaybus::store::operate::{Answer, Page};
+use relaybus::store::subscriptions::{EventSummary, Subscription, SubscriptionStore};
 use relaybus::{Result, clock::Timestamp, registry::HandlerId};
 
 use super::Operator;
@@ -113,14 +111,6 @@ impl SubscriptionStore for Operator {
                 .await?
                 .items)
         })
-    }
-
-    fn apply_change<'a>(
-        &'a self,
-        step: &'a Step,
-        change: &'a SubscriptionChange,
-    ) -> Answer<'a, Record> {
-        self.boxed(self.apply_step(Edits::of_subscription(step, change)))
     }
 }
 

@@ -28,7 +28,7 @@ const ERASING: &str = "erase payloads";
 const PAGE: usize = 2_000;
 
 impl Retention {
-    pub(crate) async fn erase_payloads(&self, request: &EraseRequest<'_>) -> Result<u64> {
+    pub(crate) async fn erase(&self, request: &EraseRequest<'_>) -> Result<u64> {
         let mut commands = self.db.connections.commands(ERASING);
         let needs_payload =
             |row: &Row| row.bucket.is_some() || (request.keeps_dead && row.died_at.is_some());
@@ -66,7 +66,7 @@ impl Retention {
 
     /// Returns a page of the ids of events whose payload is not erased, oldest first. The cursor `after` holds the
     /// storage time and the position of the last event examined.
-    pub(crate) async fn unerased_events(&self, after: Option<&str>) -> Result<Page<EventId>> {
+    pub(crate) async fn unerased_page(&self, after: Option<&str>) -> Result<Page<EventId>> {
         let cursor = after.and_then(|text| {
             let (at, position) = text.split_once(' ')?;
             at.parse::<i64>().ok().zip(position.parse::<i64>().ok())

@@ -5,6 +5,10 @@ pub(super) mod purge;
 
 use std::sync::{Arc, Mutex};
 
+use relaybus::event::EventId;
+use relaybus::store::operate::{Answer, Page};
+use relaybus::store::{EraseRequest, PurgeRequest, Purged, RetentionStore};
+
 use super::connection::lock;
 use super::db::Db;
 
@@ -28,5 +32,19 @@ impl Retention {
     /// Sets where the next purge resumes. An admin step calls this once its own purge has committed.
     pub(crate) fn set_cursor(&self, cursor: purge::PurgeCursor) {
         *lock(&self.purge_cursor) = cursor;
+    }
+}
+
+impl RetentionStore for Retention {
+    fn purge<'a>(&'a self, request: &'a PurgeRequest) -> Answer<'a, Purged> {
+        Box::pin(self.purge_once(request))
+    }
+
+    fn erase_payloads<'a>(&'a self, request: &'a EraseRequest<'a>) -> Answer<'a, u64> {
+        Box::pin(self.erase(request))
+    }
+
+    fn unerased_events<'a>(&'a self, after: Option<&'a str>) -> Answer<'a, Page<EventId>> {
+        Box::pin(self.unerased_page(after))
     }
 }

@@ -38,7 +38,7 @@ pub(crate) type PurgeCursor = Option<(i64, i64)>;
 pub(crate) const COMPLETION_SLACK: Duration = Duration::from_secs(3_600);
 
 impl Retention {
-    pub(crate) async fn purge(&self, request: &PurgeRequest) -> Result<Purged> {
+    pub(crate) async fn purge_once(&self, request: &PurgeRequest) -> Result<Purged> {
         let (purged, cursor) = self
             .purge_by(&mut self.db.connections.commands("purge"), request)
             .await?;

@@ -6,28 +6,38 @@ use std::sync::Arc;
 
 use relaybus::Result;
 use relaybus::clock::Timestamp;
+use relaybus::store::operate::Answer;
+use relaybus::store::subscriptions::Versioned;
+use relaybus::store::timers::{StoredTimer, TimerFound, TimerWrite};
 use relaybus::store::{
-    Capabilities, CommitRequest, Completed, CompletionError, EventStore, HandleOf, Settled,
-    StoreFault, StoreTransaction, TransactionOptions, TypeRef, forward_store,
+    AppendBatch, Appended, Backend, Capabilities, CommitRequest, Completed, CompletionError,
+    EventStore, HandleOf, Parts, Settled, StoreFault, StoreTransaction, TransactionOptions,
+    TypeRef,
 };
 use sqlx::Row;
 
 use super::pool::{PgClientPool, unanswered};
 use super::transaction::ClientTransaction;
-use crate::postgres::connection::handle::RunError;
+use crate::postgres::connection::handle::{PgClient, RunError};
 use crate::postgres::dispatch::settle::complete::complete_and_commit;
 use crate::postgres::encoding::decode::each_row;
 use crate::postgres::error::sqlstate_of_cause;
 use crate::postgres::schema::search_path::CURRENT_SCHEMA;
 use crate::postgres::transaction::commit::{Commits, may_complete};
 use crate::postgres::transaction::shares::PoolQuotas;
-use crate::postgres::{PgClient, PgColumn, PgValue, PostgreSql, PostgresSession, PostgresStore};
+use crate::postgres::{PgColumn, PgHandle, PgValue, PostgreSql, PostgresStore};
 use crate::precompile::outlined;
 
 /// A [`PostgresStore`] that opens its transactions on another client's pool. Create it with
 /// [`PostgresStore::transactions_on`].
 #[derive(Clone)]
 pub struct ClientStore<P> {
+    client: Arc<Client<P>>,
+    parts: Parts,
+}
+
+/// The store with the client's pool. It replaces the store's own [`Backend`].
+struct Client<P> {
     store: PostgresStore,
     pool: P,
     shares: Arc<PoolQuotas>,
@@ -42,11 +52,14 @@ impl PostgresStore {
     #[must_use]
     #[doc(alias("diesel", "sea-orm", "deadpool", "tokio-postgres"))]
     pub fn transactions_on<P: PgClientPool>(self, pool: P) -> ClientStore<P> {
-        ClientStore {
+        let mut parts: Parts = self.parts.clone();
+        let client = Arc::new(Client {
             store: self,
             shares: Arc::new(PoolQuotas::of(pool.max_connections())),
             pool,
-        }
+        });
+        parts.backend = client.clone();
+        ClientStore { client, parts }
     }
 }
 
@@ -54,17 +67,34 @@ impl<P> ClientStore<P> {
     /// Returns the pool that was passed to [`PostgresStore::transactions_on`].
     #[must_use]
     pub fn pool(&self) -> &P {
-        &self.pool
+        &self.client.pool
     }
 
     /// Returns the underlying store, for calls such as [`PostgresStore::complete_setup`].
     #[must_use]
     pub fn postgres(&self) -> &PostgresStore {
-        &self.store
+        &self.client.store
     }
 }
 
-impl<P: PgClientPool> ClientStore<P> {
+impl<P: PgClientPool> Client<P> {
+    fn inner(&self) -> &dyn Backend {
+        &*self.store.parts.backend
+    }
+
+    async fn begin(&self, options: &TransactionOptions) -> Result<ClientTransaction<P>> {
+        self.store
+            .with_address(outlined!(self.store.db.connections.detect_pooler()).await)?;
+        let share = outlined!(self.shares.transaction(options)).await?;
+        outlined!(ClientTransaction::begin(
+            &self.store.transactions,
+            self.pool.clone(),
+            options,
+            share
+        ))
+        .await
+    }
+
     /// Fails if the application's pool connects to a different database than the store, because events published there
     /// would never be handled. The check queries the store's connection and the application's connection one after the
     /// other, because a pooler may have only one server connection for both.
@@ -124,7 +154,7 @@ impl<P: PgClientPool> ClientStore<P> {
 impl<P> fmt::Debug for ClientStore<P> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("ClientStore")
-            .field("store", &self.store)
+            .field("store", self.postgres())
             .finish_non_exhaustive()
     }
 }
@@ -132,10 +162,81 @@ impl<P> fmt::Debug for ClientStore<P> {
 impl<P: PgClientPool> EventStore for ClientStore<P> {
     type Family = PostgreSql;
     type Transaction = ClientTransaction<P>;
-    type Session = PostgresSession;
+
+    fn parts(&self) -> &Parts {
+        &self.parts
+    }
+
+    async fn begin(&self, options: &TransactionOptions) -> Result<ClientTransaction<P>> {
+        self.client.begin(options).await
+    }
+
+    async fn append<'c>(&'c self, handle: PgHandle<'c>, batch: &AppendBatch) -> Result<Appended> {
+        self.postgres().append(handle, batch).await
+    }
+
+    async fn subscriptions_in<'c>(
+        &'c self,
+        handle: PgHandle<'c>,
+        batch: &'c AppendBatch,
+    ) -> Result<Option<Versioned>> {
+        self.postgres().subscriptions_in(handle, batch).await
+    }
+
+    async fn server_time_in<'c>(&'c self, handle: PgHandle<'c>) -> Result<Option<Timestamp>> {
+        self.postgres().server_time_in(handle).await
+    }
+
+    async fn put_timer<'c>(
+        &'c self,
+        handle: PgHandle<'c>,
+        timer: &'c TimerWrite<'c>,
+    ) -> Result<TimerFound> {
+        self.postgres().put_timer(handle, timer).await
+    }
+
+    async fn take_timers<'c>(
+        &'c self,
+        handle: PgHandle<'c>,
+        names: &'c [&'c str],
+        now: Timestamp,
+    ) -> Result<Vec<StoredTimer>> {
+        self.postgres().take_timers(handle, names, now).await
+    }
+
+    async fn complete_in(
+        &self,
+        transaction: &mut ClientTransaction<P>,
+        completed: &Completed,
+        now: Timestamp,
+    ) -> Result<Settled> {
+        // Check first that the transaction is still open. Outside a transaction, a pooler could send the protocol
+        // messages of the completion to different server sessions.
+        if !may_complete(transaction, &completed.lease).await? {
+            return Ok(Settled::Lost);
+        }
+        self.postgres()
+            .sessions
+            .complete_in(transaction.handle(), completed, now)
+            .await
+    }
+
+    async fn complete_and_commit(
+        &self,
+        transaction: ClientTransaction<P>,
+        request: &CommitRequest<'_>,
+    ) -> Result<Option<ClientTransaction<P>>, CompletionError> {
+        complete_and_commit(self, &self.postgres().sessions, transaction, request).await
+    }
+}
+
+impl<P: PgClientPool> Backend for Client<P> {
+    fn name(&self) -> &'static str {
+        self.inner().name()
+    }
 
     fn capabilities(&self) -> Capabilities {
-        let mut capabilities = self.store.capabilities();
+        let mut capabilities = self.inner().capabilities();
         capabilities.handler_transactions = Some(self.shares.max_handlers);
         capabilities.handle_advice = Some(
             "The type must come from the client whose pool was passed to `transactions_on`, because a bus supports only one client",
@@ -154,7 +255,7 @@ impl<P: PgClientPool> EventStore for ClientStore<P> {
 
     fn is_serialization_failure(&self, error: &(dyn Error + 'static)) -> bool {
         P::sqlstate(error).is_some_and(|code| code == "40001")
-            || self.store.is_serialization_failure(error)
+            || self.inner().is_serialization_failure(error)
     }
 
     fn fault_in(&self, error: &(dyn Error + 'static)) -> Option<StoreFault> {
@@ -169,53 +270,25 @@ impl<P: PgClientPool> EventStore for ClientStore<P> {
         stale.or_else(|| link.read_only.fault_of(&code?))
     }
 
-    async fn setup(&self) -> Result<()> {
-        self.store.setup().await?;
-        self.require_same_database().await
+    fn setup(&self) -> Answer<'_, ()> {
+        Box::pin(async move {
+            self.inner().setup().await?;
+            self.require_same_database().await
+        })
     }
 
-    async fn verify(&self) -> Result<()> {
-        self.store.verify().await?;
-        self.require_same_database().await
+    fn verify(&self) -> Answer<'_, ()> {
+        Box::pin(async move {
+            self.inner().verify().await?;
+            self.require_same_database().await
+        })
     }
 
-    async fn begin(&self, options: &TransactionOptions) -> Result<ClientTransaction<P>> {
-        self.store
-            .with_address(outlined!(self.store.db.connections.detect_pooler()).await)?;
-        let share = outlined!(self.shares.transaction(options)).await?;
-        outlined!(ClientTransaction::begin(
-            &self.store.transactions,
-            self.pool.clone(),
-            options,
-            share
-        ))
-        .await
+    fn close(&self) -> Answer<'_, ()> {
+        self.inner().close()
     }
 
-    async fn complete_in(
-        &self,
-        transaction: &mut ClientTransaction<P>,
-        completed: &Completed,
-        now: Timestamp,
-    ) -> Result<Settled> {
-        // Check first that the transaction is still open. Outside a transaction, a pooler could send the protocol
-        // messages of the completion to different server sessions.
-        if !may_complete(transaction, &completed.lease).await? {
-            return Ok(Settled::Lost);
-        }
-        self.store
-            .sessions
-            .complete_in(transaction.handle(), completed, now)
-            .await
+    fn force_close(&self) {
+        self.inner().force_close();
     }
-
-    async fn complete_and_commit(
-        &self,
-        transaction: ClientTransaction<P>,
-        request: &CommitRequest<'_>,
-    ) -> Result<Option<ClientTransaction<P>>, CompletionError> {
-        complete_and_commit(self, &self.store.sessions, transaction, request).await
-    }
-
-    forward_store!(store, except capabilities, handles, is_serialization_failure, fault_in, setup, verify, begin, complete_in);
 }

@@ -27,7 +27,7 @@ const LISTING: &str = "list deliveries";
 const LISTING_EVENTS: &str = "list events";
 
 impl Operator {
-    pub(crate) async fn list_deliveries(&self, query: &DeliveryQuery) -> Result<DeliveryPage> {
+    pub(crate) async fn deliveries_page(&self, query: &DeliveryQuery) -> Result<DeliveryPage> {
         let failed = |error| store_error(LISTING, error);
         let handler = match &query.handler {
             Some(name) => match self.db.schema.known_handler(name).await? {
@@ -84,7 +84,7 @@ impl Operator {
         Ok(page)
     }
 
-    pub(crate) async fn list_events(&self, query: &EventQuery) -> Result<EventPage> {
+    pub(crate) async fn events_page(&self, query: &EventQuery) -> Result<EventPage> {
         let limit = query.limit.clamp(1, MAX_PAGE);
         let binds = Binds::default()
             .bind(

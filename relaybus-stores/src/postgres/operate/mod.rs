@@ -51,10 +51,20 @@ pub(super) mod spare;
 mod step;
 mod subscriptions;
 
+use std::ops::Range;
 use std::sync::Arc;
+use std::time::Duration;
 
 use relaybus::Result;
-use relaybus::store::operate::Answer;
+use relaybus::clock::Timestamp;
+use relaybus::event::EventId;
+use relaybus::registry::HandlerId;
+use relaybus::store::operate::{
+    AdminStore, Answer, Chain, Count, Counting, DatabaseProblem, DeadGroup, DeadRange, Delivery,
+    EventSearch, Existing, Listing, Located, Page, Pause, Queue, Record, Report, ReportKind,
+    Session, Step, StoredEvent, Waiters,
+};
+use relaybus::store::{DeliveryId, DeliveryPage, DeliveryQuery, EventPage, EventQuery, RateLimit};
 use tokio::sync::Semaphore;
 
 use self::spare::IdleAdminConnection;
@@ -62,38 +72,6 @@ use super::append::Publisher;
 use super::db::Db;
 use super::dispatch::Sessions;
 use super::retention::Retention;
-use crate::admin_store::admin_store;
-
-admin_store! {
-    for Operator;
-    description: Operator::describe;
-    purge_slack: Duration::from_secs(super::dispatch::settle::SLACK_SECONDS);
-    lists_newest_first: false;
-    Operator::with_address {
-        queues: queues::count,
-        count_retries: queues::retries,
-        page: page::read,
-        parked: parked::page,
-        locate: locate::event,
-        locate_deliveries: locate::deliveries,
-        chain: locate::chain,
-        dead_groups: dead::groups,
-        count_dead: dead::count,
-        count_completed: queues::completed,
-        events: events::search,
-        sessions: sessions::list,
-        pauses: pauses::list,
-        rate_limits: pauses::rate_limits,
-        database_problems: database_problems::list,
-        held_locks: held_locks::list,
-        records: step::records,
-        reports: reports::read,
-        report_time: reports::time,
-        put_reports: reports::put,
-        delete_reports: reports::delete,
-        step: step::apply,
-    }
-}
 
 /// Runs admin queries and actions, and changes subscriptions.
 #[derive(Debug)]
@@ -128,14 +106,155 @@ impl Operator {
         &self.idle_admin_connection
     }
 
-    fn with_address<'a, T>(
-        &'a self,
-        call: impl Future<Output = Result<T>> + Send + 'a,
-    ) -> Answer<'a, T> {
+    fn answer<'a, T>(&'a self, call: impl Future<Output = Result<T>> + Send + 'a) -> Answer<'a, T> {
         self.db.connections.answer(call)
     }
+}
 
-    fn describe(&self) -> String {
+impl AdminStore for Operator {
+    fn description(&self) -> String {
         format!("PostgreSQL, schema {}", self.db.names.schema)
+    }
+
+    fn queues(&self, counting: Counting, now: Timestamp) -> Answer<'_, Vec<Queue>> {
+        self.answer(queues::count(self, counting, now))
+    }
+
+    fn count_retries<'a>(
+        &'a self,
+        handler: &'a HandlerId,
+        after: Timestamp,
+        counting: Counting,
+    ) -> Answer<'a, Count> {
+        self.answer(queues::retries(self, handler, after, counting))
+    }
+
+    fn list_deliveries<'a>(
+        &'a self,
+        query: &'a DeliveryQuery,
+        _now: Timestamp,
+    ) -> Answer<'a, DeliveryPage> {
+        self.answer(self.deliveries_page(query))
+    }
+
+    fn list_events<'a>(&'a self, query: &'a EventQuery) -> Answer<'a, EventPage> {
+        self.answer(self.events_page(query))
+    }
+
+    fn page<'a>(
+        &'a self,
+        listing: &'a Listing,
+        after: Option<&'a str>,
+        limit: usize,
+    ) -> Answer<'a, Page<Delivery>> {
+        self.answer(page::read(self, listing, after, limit))
+    }
+
+    fn parked<'a>(
+        &'a self,
+        handler: &'a HandlerId,
+        after: Option<&'a str>,
+        limit: usize,
+    ) -> Answer<'a, Page<Delivery>> {
+        self.answer(parked::page(self, handler, after, limit))
+    }
+
+    fn locate<'a>(&'a self, event: &'a EventId) -> Answer<'a, Option<Located>> {
+        self.answer(locate::event(self, event))
+    }
+
+    fn locate_deliveries<'a>(&'a self, ids: &'a [DeliveryId]) -> Answer<'a, Vec<Delivery>> {
+        self.answer(locate::deliveries(self, ids))
+    }
+
+    fn chain<'a>(&'a self, delivery: &'a Delivery) -> Answer<'a, Option<Chain>> {
+        self.answer(locate::chain(self, delivery))
+    }
+
+    fn dead_groups<'a>(
+        &'a self,
+        handler: Option<&'a HandlerId>,
+        counted: u64,
+        limit: usize,
+    ) -> Answer<'a, Vec<DeadGroup>> {
+        self.answer(dead::groups(self, handler, counted, limit))
+    }
+
+    fn count_dead<'a>(&'a self, range: &'a DeadRange, counting: Counting) -> Answer<'a, Count> {
+        self.answer(dead::count(self, range, counting))
+    }
+
+    fn count_completed(&self) -> Answer<'_, u64> {
+        self.answer(queues::completed(self))
+    }
+
+    fn events<'a>(
+        &'a self,
+        search: EventSearch<'a>,
+        limit: usize,
+    ) -> Answer<'a, Page<StoredEvent>> {
+        self.answer(events::search(self, search, limit))
+    }
+
+    fn lists_newest_first(&self) -> bool {
+        false
+    }
+
+    fn sessions(&self, now: Timestamp, steady: Timestamp) -> Answer<'_, Vec<Session>> {
+        self.answer(sessions::list(self, now, steady))
+    }
+
+    fn pauses(&self) -> Answer<'_, Vec<Pause>> {
+        self.answer(pauses::list(self))
+    }
+
+    fn rate_limits(&self) -> Answer<'_, Vec<RateLimit>> {
+        self.answer(pauses::rate_limits(self))
+    }
+
+    fn database_problems(&self, now: Timestamp) -> Answer<'_, Vec<DatabaseProblem>> {
+        self.answer(database_problems::list(self, now))
+    }
+
+    fn held_locks(&self, now: Timestamp) -> Answer<'_, Vec<(Waiters, DatabaseProblem)>> {
+        self.answer(held_locks::list(self, now))
+    }
+
+    fn step<'a>(&'a self, step: &'a Step) -> Answer<'a, Record> {
+        self.answer(step::apply(self, step))
+    }
+
+    fn purge_slack(&self) -> Duration {
+        Duration::from_secs(super::dispatch::settle::SLACK_SECONDS)
+    }
+
+    fn records(&self, before: Option<u64>, limit: usize) -> Answer<'_, Vec<Record>> {
+        self.answer(step::records(self, before, limit))
+    }
+
+    fn put_reports<'a>(&'a self, reports: &'a [Report], existing: Existing) -> Answer<'a, ()> {
+        self.answer(reports::put(self, reports, existing))
+    }
+
+    fn reports(
+        &self,
+        kind: ReportKind,
+        range: Range<Timestamp>,
+        limit: usize,
+    ) -> Answer<'_, Vec<Report>> {
+        self.answer(reports::read(self, kind, range, limit))
+    }
+
+    fn report_time(&self, kind: ReportKind, newer: usize) -> Answer<'_, Option<Timestamp>> {
+        self.answer(reports::time(self, kind, newer))
+    }
+
+    fn delete_reports<'a>(
+        &'a self,
+        kind: ReportKind,
+        range: Range<Timestamp>,
+        name: Option<&'a str>,
+    ) -> Answer<'a, ()> {
+        self.answer(reports::delete(self, kind, range, name))
     }
 }

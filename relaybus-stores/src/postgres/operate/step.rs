@@ -7,7 +7,7 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use relaybus::store::operate::{Delivery, Edit, Edits, ErrorId, Record};
+use relaybus::store::operate::{Change, Delivery, ErrorId, Record, Step};
 use relaybus::{Error, Result, clock::Timestamp, registry::HandlerId};
 use sqlx::Row;
 use sqlx::postgres::PgRow;
@@ -60,14 +60,14 @@ fn record(row: &PgRow) -> sqlx::Result<Record> {
     })
 }
 
-pub(super) async fn apply(store: &Operator, edits: Edits<'_>) -> Result<Record> {
+pub(super) async fn apply(store: &Operator, step: &Step) -> Result<Record> {
     let failed = |error| store_error(ACTING, error);
     store.db.connections.detect_pooler().await?;
     if store.db.connections.internal_pool().is_closed() {
         return Err(failed(sqlx::Error::PoolClosed));
     }
     let _permit = acquire_permit(&store.admin_step_permits, ACTING).await?;
-    let mut prepared = PreparedStep::new(store, edits).await?;
+    let mut prepared = PreparedStep::new(store, step).await?;
     let began = instant();
     while elapsed_since(began) < PAGE_TIMEOUT {
         match prepared.attempt().await {
@@ -99,7 +99,7 @@ pub(super) async fn apply(store: &Operator, edits: Edits<'_>) -> Result<Record> 
 /// while it holds locks.
 struct PreparedStep<'a> {
     store: &'a Operator,
-    edits: Edits<'a>,
+    step: &'a Step,
     connection: SessionConnection,
     numbers: HashMap<HandlerId, i16>,
     /// Set only if the step is a purge. Workers do not record the time of a completion that comes soon after the event
@@ -109,20 +109,20 @@ struct PreparedStep<'a> {
 }
 
 impl<'a> PreparedStep<'a> {
-    async fn new(store: &'a Operator, edits: Edits<'a>) -> Result<Self> {
+    async fn new(store: &'a Operator, step: &'a Step) -> Result<Self> {
         let mut named: Vec<HandlerId> = Vec::new();
         let (mut resumes, mut slack): (bool, Option<f64>) = (false, None);
-        for &(edit, _) in &edits.list {
-            match edit {
-                Edit::Deliver(handler, _) => named.push(handler.clone()),
-                Edit::Pause(pause) => named.push(pause.target.handler.clone()),
-                Edit::HandOver(from, to, _)
+        for (change, _) in &step.changes {
+            match change {
+                Change::Deliver(handler, _) => named.push(handler.clone()),
+                Change::Pause(pause) => named.push(pause.target.handler.clone()),
+                Change::HandOver { from, to, .. }
                     if store.db.schema.known_handler(from).await?.is_some() =>
                 {
                     named.extend([from.clone(), to.clone()]);
                 }
-                Edit::Resume(..) => resumes = true,
-                Edit::Purge(_) => {
+                Change::Resume(_) | Change::EndPause(_) => resumes = true,
+                Change::Purge(_) => {
                     store.db.schema.check_row_security().await?;
                     slack = Some(store.retention.slack_seconds().await?);
                 }
@@ -154,7 +154,7 @@ impl<'a> PreparedStep<'a> {
         };
         Ok(Self {
             store,
-            edits,
+            step,
             numbers: store.db.schema.handler_numbers(named.iter()).await?,
             connection: spare.unwrap_or_else(open),
             slack,
@@ -164,7 +164,7 @@ impl<'a> PreparedStep<'a> {
     /// Runs the admin action's transaction once, and returns the action's audit log entry. Returns `None` if another
     /// transaction has locked an affected row, and the caller must then roll back.
     async fn attempt(&mut self) -> sqlx::Result<Option<Record>> {
-        let (sql, step) = (&self.store.db.sql, self.edits.step);
+        let (sql, step) = (&self.store.db.sql, self.step);
         let plan = || Binds::default().bind("plan", step.plan.as_str());
         let only = |rows: Vec<PgRow>| record(rows.first().ok_or(sqlx::Error::RowNotFound)?);
         let settings: &str = self.slack.map_or(BY_INDEXES, |_| PURGING);
@@ -172,7 +172,7 @@ impl<'a> PreparedStep<'a> {
         self.connection.set(settings).await?;
         self.connection.rows(&sql.open_record, plan()).await?;
         let before = only(self.connection.rows(&sql.lock_record, plan()).await?)?;
-        if !self.edits.follows(&before) {
+        if !self.step.follows(&before) {
             self.connection.run("ROLLBACK").await?;
             return Ok(Some(before));
         }
@@ -196,54 +196,57 @@ impl<'a> PreparedStep<'a> {
         // row.
         let number = |handler: &HandlerId| self.numbers.get(handler).copied().unwrap_or(0);
         let (mut affected, mut has_more): (usize, bool) = (0, false);
-        for &(edit, now) in &self.edits.list {
-            affected += match edit {
-                Edit::Requeue(letters) => {
+        for &(ref change, now) in &self.step.changes {
+            affected += match change {
+                Change::Requeue(letters) => {
                     let due: Vec<Time> = letters.iter().map(|(_, at)| Time::from(*at)).collect();
                     let binds = dead_binds(letters.iter().map(|(one, _)| one)).bind("due", due);
                     connection.rows(&sql.requeue_dead, binds).await?.len()
                 }
-                Edit::Discard(letters) => {
+                Change::Discard(letters) => {
                     let binds = dead_binds(letters.iter());
                     connection.rows(&sql.discard_dead, binds).await?.len()
                 }
-                Edit::DiscardPending(deliveries) => {
+                Change::DiscardPending(deliveries) => {
                     let binds = discard_binds(deliveries);
                     connection.rows(&sql.discard_pending, binds).await?.len()
                 }
-                Edit::RunNow(delivery) => {
+                Change::RunNow(delivery) => {
                     let binds = pending_binds(delivery, now);
                     connection.rows(&sql.run_now, binds).await?.len()
                 }
-                Edit::GiveUp(delivery, error) => {
+                Change::GiveUp(delivery, error) => {
                     let binds = pending_binds(delivery, now)
                         .bind("error", error)
                         .bind("error_id", ErrorId::of(delivery.id.handler(), error).0);
                     connection.rows(&sql.give_up, binds).await?.len()
                 }
-                Edit::Deliver(to, ids) => deliver(sql, connection, ids, number(to), now).await?,
-                Edit::Pause(pause) => connection.rows(&sql.pause, pause_binds(pause)).await?.len(),
-                Edit::Resume(target, limited) => {
+                Change::Deliver(to, ids) => deliver(sql, connection, ids, number(to), now).await?,
+                Change::Pause(pause) => {
+                    connection.rows(&sql.pause, pause_binds(pause)).await?.len()
+                }
+                Change::Resume(target) | Change::EndPause(target) => {
                     let mut ended = connection.rows(&sql.resume, target_binds(target)).await?;
-                    if let Some(handler) = limited.filter(|_| sql.has_queues()) {
+                    if let Some(handler) = change.ends_rate_limits_of().filter(|_| sql.has_queues())
+                    {
                         let binds = Binds::default().bind("handler", handler.as_str());
                         ended.extend(connection.rows(&sql.end_rate_limits, binds).await?);
                     }
                     ended.len().min(1)
                 }
-                Edit::HandOver(from, to, limit) => {
+                Change::HandOver { from, to, limit } => {
                     let moved =
-                        hand_over(sql, connection, (number(from), number(to)), limit).await?;
+                        hand_over(sql, connection, (number(from), number(to)), *limit).await?;
                     has_more |= moved != Some(0);
                     moved.unwrap_or(0)
                 }
-                Edit::EndSession(owner) => {
+                Change::EndSession(owner) => {
                     match sessions::end(store, connection, owner, now).await? {
                         Some(ended) => ended,
                         None => return Ok(None),
                     }
                 }
-                Edit::Purge(request) => {
+                Change::Purge(request) => {
                     let slack: f64 = self.slack.unwrap_or(0.0);
                     let (purged, more) =
                         store.retention.purge_in(connection, request, slack).await?;

@@ -7,16 +7,14 @@
 use std::time::Duration;
 
 use relaybus::event::{EventId, EventType};
-use relaybus::store::operate::{Answer, Edits, Page, Record, Step, invalid_cursor};
-use relaybus::store::subscriptions::{
-    EventSummary, Subscription, SubscriptionChange, SubscriptionStore,
-};
+use relaybus::store::operate::{Answer, Page, invalid_cursor};
+use relaybus::store::subscriptions::{EventSummary, Subscription, SubscriptionStore};
 use relaybus::{Result, clock::Timestamp, registry::HandlerId};
 use sqlx::Row;
 use sqlx::postgres::PgRow;
 
 use super::events::{decode_cursor, encode_cursor};
-use super::{Operator, rows, step};
+use super::{Operator, rows};
 use crate::postgres::connection::admin_query::AdminQuery;
 use crate::postgres::encoding::args::{Binds, Time, decode_id};
 use crate::postgres::encoding::decode;
@@ -37,31 +35,19 @@ impl SubscriptionStore for Operator {
     }
 
     fn add_subscriptions<'a>(&'a self, subscriptions: &'a [Subscription]) -> Answer<'a, ()> {
-        self.db.connections.answer(self.change_all(
-            CHANGING,
-            &self.db.sql.add_subscriptions,
-            subscriptions,
-        ))
+        self.answer(self.change_all(CHANGING, &self.db.sql.add_subscriptions, subscriptions))
     }
 
     fn confirm_subscriptions<'a>(&'a self, subscriptions: &'a [Subscription]) -> Answer<'a, ()> {
-        self.db.connections.answer(self.change_all(
-            RENEWING,
-            &self.db.sql.confirm_subscriptions,
-            subscriptions,
-        ))
+        self.answer(self.change_all(RENEWING, &self.db.sql.confirm_subscriptions, subscriptions))
     }
 
     fn remove_subscriptions<'a>(&'a self, subscriptions: &'a [Subscription]) -> Answer<'a, ()> {
-        self.db.connections.answer(self.change_all(
-            CHANGING,
-            &self.db.sql.remove_subscriptions,
-            subscriptions,
-        ))
+        self.answer(self.change_all(CHANGING, &self.db.sql.remove_subscriptions, subscriptions))
     }
 
     fn prepare_handlers<'a>(&'a self, handlers: &'a [HandlerId]) -> Answer<'a, ()> {
-        self.db.connections.answer(async {
+        self.answer(async {
             self.db
                 .schema
                 .handler_numbers(handlers.iter())
@@ -71,7 +57,7 @@ impl SubscriptionStore for Operator {
     }
 
     fn advance_version(&self) -> Answer<'_, ()> {
-        self.db.connections.answer(async {
+        self.answer(async {
             self.db
                 .connections
                 .fetch(CHANGING, &self.db.sql.advance_version, Binds::default())
@@ -81,7 +67,7 @@ impl SubscriptionStore for Operator {
     }
 
     fn open_transactions(&self) -> Answer<'_, Vec<String>> {
-        self.db.connections.answer(
+        self.answer(
             self.publisher
                 .read_all(&self.db.sql.open_transactions, |row| {
                     let name: &str = row.try_get("virtualtransaction")?;
@@ -106,7 +92,7 @@ impl SubscriptionStore for Operator {
     }
 
     fn oldest_transaction(&self) -> Answer<'_, Option<Duration>> {
-        self.db.connections.answer(async {
+        self.answer(async {
             let found = self
                 .publisher
                 .read_all(&self.db.sql.oldest_transaction, |row| {
@@ -126,12 +112,9 @@ impl SubscriptionStore for Operator {
         limit: usize,
     ) -> Answer<'a, Page<EventSummary>> {
         if let Some(since) = since {
-            return self
-                .db
-                .connections
-                .answer(self.scan_since(since, after, limit.max(1)));
+            return self.answer(self.scan_since(since, after, limit.max(1)));
         }
-        self.db.connections.answer(async move {
+        self.answer(async move {
             let after: Vec<u8> = match after {
                 Some(text) => decode_cursor(text).ok_or_else(|| invalid_cursor(text))?,
                 None => Vec::new(),
@@ -151,7 +134,7 @@ impl SubscriptionStore for Operator {
     }
 
     fn recent_events(&self, since: Timestamp, limit: usize) -> Answer<'_, Vec<EventSummary>> {
-        self.db.connections.answer(async move {
+        self.answer(async move {
             let binds = Binds::default()
                 .bind("since", Time::from(since))
                 .bind("limit", rows::bigint(limit));
@@ -160,16 +143,6 @@ impl SubscriptionStore for Operator {
             let found = query.fetch(&self.db.connections, summary).await?;
             Ok(found.into_iter().filter_map(|(_, event)| event).collect())
         })
-    }
-
-    fn apply_change<'a>(
-        &'a self,
-        step: &'a Step,
-        change: &'a SubscriptionChange,
-    ) -> Answer<'a, Record> {
-        self.db
-            .connections
-            .answer(step::apply(self, Edits::of_subscription(step, change)))
     }
 }
 

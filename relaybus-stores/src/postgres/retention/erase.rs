@@ -35,7 +35,7 @@ const ERASING: &str = "erase payloads";
 const PAGE: usize = 2_000;
 
 impl Retention {
-    pub(crate) async fn erase_payloads(&self, request: &EraseRequest<'_>) -> Result<u64> {
+    pub(crate) async fn erase(&self, request: &EraseRequest<'_>) -> Result<u64> {
         let events = &request.events;
         let ids: Vec<Vec<u8>> = events.iter().map(|id| encode_id(id.as_str())).collect();
         let by_lookup: bool = self.erases_by_lookup().await?;
@@ -110,7 +110,7 @@ impl Retention {
         lock(&self.lookup_finds_all)
     }
 
-    pub(crate) async fn unerased_events(&self, after: Option<&str>) -> Result<Page<EventId>> {
+    pub(crate) async fn unerased_page(&self, after: Option<&str>) -> Result<Page<EventId>> {
         if after.is_none() {
             *self.lookup_finds_all() = None;
         }

@@ -6,6 +6,10 @@ mod purge;
 
 use std::sync::{Arc, Mutex};
 
+use relaybus::event::EventId;
+use relaybus::store::operate::{Answer, Page};
+use relaybus::store::{EraseRequest, PurgeRequest, Purged, RetentionStore};
+
 use self::candidates::Candidates;
 use super::background::lock;
 use super::db::Db;
@@ -34,5 +38,19 @@ impl Retention {
     /// A failover can undo completions, so the events that were found may be unfinished again.
     pub(crate) fn forget_candidates(&self) {
         *lock(&self.purge_candidates) = None;
+    }
+}
+
+impl RetentionStore for Retention {
+    fn purge<'a>(&'a self, request: &'a PurgeRequest) -> Answer<'a, Purged> {
+        self.db.connections.answer(self.purge_once(request))
+    }
+
+    fn erase_payloads<'a>(&'a self, request: &'a EraseRequest<'a>) -> Answer<'a, u64> {
+        self.db.connections.answer(self.erase(request))
+    }
+
+    fn unerased_events<'a>(&'a self, after: Option<&'a str>) -> Answer<'a, Page<EventId>> {
+        self.db.connections.answer(self.unerased_page(after))
     }
 }

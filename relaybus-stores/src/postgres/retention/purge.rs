@@ -35,7 +35,7 @@ const SEARCHING: &str = "SET LOCAL enable_sort = off; SET LOCAL enable_nestloop 
     SET LOCAL jit = off; SET LOCAL plan_cache_mode = force_custom_plan";
 
 impl Retention {
-    pub(crate) async fn purge(&self, request: &PurgeRequest) -> Result<Purged> {
+    pub(crate) async fn purge_once(&self, request: &PurgeRequest) -> Result<Purged> {
         // If row-level security hid an event's deliveries, the event would look completed and be deleted.
         self.db.schema.check_row_security().await?;
         let mut purged = Purged::default();

@@ -43,7 +43,7 @@ impl Operator {
         self.db.sql.variant("list", &parts)
     }
 
-    pub(crate) async fn list_deliveries(&self, query: &DeliveryQuery) -> Result<DeliveryPage> {
+    pub(crate) async fn deliveries_page(&self, query: &DeliveryQuery) -> Result<DeliveryPage> {
         let limit = query.limit.clamp(1, MAX_PAGE);
         let after = query.after.as_ref();
         let mut binds = Binds::default()
@@ -84,7 +84,7 @@ impl Operator {
         Ok(page)
     }
 
-    pub(crate) async fn list_events(&self, query: &EventQuery) -> Result<EventPage> {
+    pub(crate) async fn events_page(&self, query: &EventQuery) -> Result<EventPage> {
         let limit = query.limit.clamp(1, MAX_PAGE);
         let after = query.after.as_ref();
         let after = after.map_or_else(Vec::new, |after| encode_id(after.as_str()));

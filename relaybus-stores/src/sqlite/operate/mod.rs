@@ -46,10 +46,19 @@ mod sessions;
 mod step;
 mod subscriptions;
 
+use std::ops::Range;
 use std::sync::Arc;
+use std::time::Duration;
 
-use relaybus::Result;
-use relaybus::store::operate::Answer;
+use relaybus::clock::Timestamp;
+use relaybus::event::EventId;
+use relaybus::registry::HandlerId;
+use relaybus::store::operate::{
+    AdminStore, Answer, Chain, Count, Counting, DatabaseProblem, DeadGroup, DeadRange, Delivery,
+    EventSearch, Existing, Listing, Located, Page, Pause, Queue, Record, Report, ReportKind,
+    Session, Step, StoredEvent, Waiters,
+};
+use relaybus::store::{DeliveryId, DeliveryPage, DeliveryQuery, EventPage, EventQuery, RateLimit};
 use sqlx::SqlitePool;
 
 use super::db::Db;
@@ -57,38 +66,7 @@ use super::dispatch::Sessions;
 use super::options::DEFAULT_TABLE_PREFIX;
 use super::retention::Retention;
 use super::transaction::Transactions;
-use crate::admin_store::admin_store;
 use crate::sqlite::connection::pool;
-
-admin_store! {
-    for Operator;
-    description: Operator::describe;
-    purge_slack: crate::sqlite::retention::purge::SLACK;
-    lists_newest_first: true;
-    Operator::boxed {
-        queues: queues::queues,
-        count_retries: queues::retries,
-        page: page::page,
-        parked: parked::page,
-        locate: locate::locate,
-        locate_deliveries: locate::deliveries,
-        chain: locate::chain,
-        dead_groups: dead::groups,
-        count_dead: dead::count,
-        count_completed: queues::completed,
-        events: events::events,
-        sessions: sessions::sessions,
-        pauses: pauses::pauses,
-        rate_limits: Operator::list_rate_limits,
-        database_problems: database_problems::list,
-        held_locks: database_problems::held_locks,
-        records: step::records,
-        reports: reports::list,
-        put_reports: reports::put,
-        delete_reports: reports::delete,
-        step: step::apply,
-    }
-}
 
 /// Runs admin queries and actions, and changes subscriptions.
 #[derive(Debug)]
@@ -120,8 +98,10 @@ impl Operator {
     pub(crate) fn admin_pool(&self) -> &SqlitePool {
         &self.admin_pool
     }
+}
 
-    fn describe(&self) -> String {
+impl AdminStore for Operator {
+    fn description(&self) -> String {
         let file = self
             .db
             .connections
@@ -135,7 +115,141 @@ impl Operator {
         }
     }
 
-    fn boxed<'a, T>(&'a self, call: impl Future<Output = Result<T>> + Send + 'a) -> Answer<'a, T> {
-        Box::pin(call)
+    fn queues(&self, counting: Counting, now: Timestamp) -> Answer<'_, Vec<Queue>> {
+        Box::pin(queues::queues(self, counting, now))
+    }
+
+    fn count_retries<'a>(
+        &'a self,
+        handler: &'a HandlerId,
+        after: Timestamp,
+        counting: Counting,
+    ) -> Answer<'a, Count> {
+        Box::pin(queues::retries(self, handler, after, counting))
+    }
+
+    fn list_deliveries<'a>(
+        &'a self,
+        query: &'a DeliveryQuery,
+        _now: Timestamp,
+    ) -> Answer<'a, DeliveryPage> {
+        Box::pin(self.deliveries_page(query))
+    }
+
+    fn list_events<'a>(&'a self, query: &'a EventQuery) -> Answer<'a, EventPage> {
+        Box::pin(self.events_page(query))
+    }
+
+    fn page<'a>(
+        &'a self,
+        listing: &'a Listing,
+        after: Option<&'a str>,
+        limit: usize,
+    ) -> Answer<'a, Page<Delivery>> {
+        Box::pin(page::page(self, listing, after, limit))
+    }
+
+    fn parked<'a>(
+        &'a self,
+        handler: &'a HandlerId,
+        after: Option<&'a str>,
+        limit: usize,
+    ) -> Answer<'a, Page<Delivery>> {
+        Box::pin(parked::page(self, handler, after, limit))
+    }
+
+    fn locate<'a>(&'a self, event: &'a EventId) -> Answer<'a, Option<Located>> {
+        Box::pin(locate::locate(self, event))
+    }
+
+    fn locate_deliveries<'a>(&'a self, ids: &'a [DeliveryId]) -> Answer<'a, Vec<Delivery>> {
+        Box::pin(locate::deliveries(self, ids))
+    }
+
+    fn chain<'a>(&'a self, delivery: &'a Delivery) -> Answer<'a, Option<Chain>> {
+        Box::pin(locate::chain(self, delivery))
+    }
+
+    fn dead_groups<'a>(
+        &'a self,
+        handler: Option<&'a HandlerId>,
+        counted: u64,
+        limit: usize,
+    ) -> Answer<'a, Vec<DeadGroup>> {
+        Box::pin(dead::groups(self, handler, counted, limit))
+    }
+
+    fn count_dead<'a>(&'a self, range: &'a DeadRange, counting: Counting) -> Answer<'a, Count> {
+        Box::pin(dead::count(self, range, counting))
+    }
+
+    fn count_completed(&self) -> Answer<'_, u64> {
+        Box::pin(queues::completed(self))
+    }
+
+    fn events<'a>(
+        &'a self,
+        search: EventSearch<'a>,
+        limit: usize,
+    ) -> Answer<'a, Page<StoredEvent>> {
+        Box::pin(events::events(self, search, limit))
+    }
+
+    fn lists_newest_first(&self) -> bool {
+        true
+    }
+
+    fn sessions(&self, now: Timestamp, steady: Timestamp) -> Answer<'_, Vec<Session>> {
+        Box::pin(sessions::sessions(self, now, steady))
+    }
+
+    fn pauses(&self) -> Answer<'_, Vec<Pause>> {
+        Box::pin(pauses::pauses(self))
+    }
+
+    fn rate_limits(&self) -> Answer<'_, Vec<RateLimit>> {
+        Box::pin(self.list_rate_limits())
+    }
+
+    fn database_problems(&self, now: Timestamp) -> Answer<'_, Vec<DatabaseProblem>> {
+        Box::pin(database_problems::list(self, now))
+    }
+
+    fn held_locks(&self, now: Timestamp) -> Answer<'_, Vec<(Waiters, DatabaseProblem)>> {
+        Box::pin(database_problems::held_locks(self, now))
+    }
+
+    fn step<'a>(&'a self, step: &'a Step) -> Answer<'a, Record> {
+        Box::pin(step::apply(self, step))
+    }
+
+    fn purge_slack(&self) -> Duration {
+        crate::sqlite::retention::purge::SLACK
+    }
+
+    fn records(&self, before: Option<u64>, limit: usize) -> Answer<'_, Vec<Record>> {
+        Box::pin(step::records(self, before, limit))
+    }
+
+    fn put_reports<'a>(&'a self, reports: &'a [Report], existing: Existing) -> Answer<'a, ()> {
+        Box::pin(reports::put(self, reports, existing))
+    }
+
+    fn reports(
+        &self,
+        kind: ReportKind,
+        range: Range<Timestamp>,
+        limit: usize,
+    ) -> Answer<'_, Vec<Report>> {
+        Box::pin(reports::list(self, kind, range, limit))
+    }
+
+    fn delete_reports<'a>(
+        &'a self,
+        kind: ReportKind,
+        range: Range<Timestamp>,
+        name: Option<&'a str>,
+    ) -> Answer<'a, ()> {
+        Box::pin(reports::delete(self, kind, range, name))
     }
 }

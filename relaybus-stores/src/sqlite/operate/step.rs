@@ -2,7 +2,7 @@
 
 use std::ops::Range;
 
-use relaybus::store::operate::{Delivery, Edit, Edits, ErrorId, Record};
+use relaybus::store::operate::{Change, Delivery, ErrorId, Record, Step};
 use relaybus::store::{ERASED_HEADERS, StoreTransaction, TransactionOptions};
 use relaybus::{Result, event::EventId};
 use sqlx::Row;
@@ -16,19 +16,19 @@ use crate::sqlite::connection::call::{Call, changes, first_row, run};
 use crate::sqlite::encoding::args::{Binds, encode_id, integer, json_array};
 use crate::sqlite::retention::purge::Deletes;
 
-pub(super) async fn apply(store: &Operator, edits: Edits<'_>) -> Result<Record> {
+pub(super) async fn apply(store: &Operator, step: &Step) -> Result<Record> {
     store.db.connections.recheck_file()?;
-    let (sql, step) = (&store.db.sql.operate, edits.step);
+    let sql = &store.db.sql.operate;
     let failed = |error| store.db.connections.error("apply an admin action", error);
     let mut deletes = Deletes::default();
-    for &(edit, now) in &edits.list {
-        match edit {
+    for &(ref change, now) in &step.changes {
+        match change {
             // Two actions need work before the transaction begins. A purge selects its rows without the write lock. A
             // hand-over first finishes the takeover of the old handler's ended sessions, in separate transactions.
-            Edit::Purge(request) => {
+            Change::Purge(request) => {
                 deletes = store.retention.deletes_of_step(step, request).await?
             }
-            Edit::HandOver(from, ..) => store.sessions.take_over_ended(from, now).await?,
+            Change::HandOver { from, .. } => store.sessions.take_over_ended(from, now).await?,
             _ => {}
         }
     }
@@ -39,11 +39,11 @@ pub(super) async fn apply(store: &Operator, edits: Edits<'_>) -> Result<Record> 
     let plan = Binds::default().with("plan", step.plan.as_str());
     let before = record_of(&mut transaction, Call::new(&sql.take_record, plan));
     let before = before.await.map_err(failed)?;
-    if !edits.follows(&before) {
+    if !step.follows(&before) {
         transaction.rollback().await?;
         return Ok(before);
     }
-    let changed = change(store, &mut transaction, &edits, &mut deletes).await;
+    let changed = change(store, &mut transaction, step, &mut deletes).await;
     let (affected, has_more) = changed.map_err(failed)?;
     let binds = Binds::default()
         .with("hits", integer(affected))
@@ -62,35 +62,35 @@ pub(super) async fn apply(store: &Operator, edits: Edits<'_>) -> Result<Record> 
 async fn change(
     store: &Operator,
     connection: &mut SqliteConnection,
-    edits: &Edits<'_>,
+    step: &Step,
     deletes: &mut Deletes,
 ) -> sqlx::Result<(u64, bool)> {
     let sql = &store.db.sql.operate;
     let (mut affected, mut has_more): (u64, bool) = (0, deletes.more);
-    for &(edit, now) in &edits.list {
-        // The SQL scripts that apply this edit, and the positions of the statements in each script whose changed rows
+    for &(ref change, now) in &step.changes {
+        // The SQL scripts that apply this change, and the positions of the statements in each script whose changed rows
         // add to `affected`.
-        let (calls, counted): (Vec<Call>, Range<usize>) = match edit {
-            Edit::Requeue(letters) => {
+        let (calls, counted): (Vec<Call>, Range<usize>) = match change {
+            Change::Requeue(letters) => {
                 let binds = dead_binds(letters.iter().map(|(dead, due_at)| (dead, *due_at)));
                 let dead = letters.iter().map(|(dead, _)| dead);
                 parked::release(store, connection, dead.collect()).await?;
                 (vec![Call::new(&sql.requeue_dead, binds)], 1..2)
             }
-            Edit::Discard(letters) => {
+            Change::Discard(letters) => {
                 let binds = dead_binds(letters.iter().map(|dead| (dead, now)));
                 parked::release(store, connection, letters.iter().collect()).await?;
                 (vec![Call::new(&sql.discard, binds)], 0..1)
             }
-            Edit::DiscardPending(deliveries) => {
+            Change::DiscardPending(deliveries) => {
                 let call = |one| Call::new(&sql.discard_pending, with_key(pending_binds(one), one));
                 (deliveries.iter().map(call).collect(), 0..2)
             }
-            Edit::RunNow(delivery) => {
+            Change::RunNow(delivery) => {
                 let binds = pending_binds(delivery).with("now", now.as_micros());
                 (vec![Call::new(&sql.run_now, binds)], 0..2)
             }
-            Edit::GiveUp(delivery, error) => {
+            Change::GiveUp(delivery, error) => {
                 let binds = pending_binds(delivery)
                     .with("now", now.as_micros())
                     .with("error", error)
@@ -100,7 +100,7 @@ async fn change(
                     0..1,
                 )
             }
-            Edit::Deliver(handler, events) => {
+            Change::Deliver(handler, events) => {
                 let quoted = |id: &EventId| format!("\"{}\"", hex::encode(encode_id(id.as_str())));
                 let binds = Binds::default()
                     .with("to", handler.as_str())
@@ -109,27 +109,27 @@ async fn change(
                     .with("erased", ERASED_HEADERS);
                 (vec![Call::new(&sql.deliver, binds)], 1..2)
             }
-            Edit::Pause(pause) => (vec![Call::new(&sql.pause, pause_binds(pause))], 0..1),
-            Edit::Resume(target, limited) => {
+            Change::Pause(pause) => (vec![Call::new(&sql.pause, pause_binds(pause))], 0..1),
+            Change::Resume(target) | Change::EndPause(target) => {
                 let resume = Call::new(&sql.resume, target_binds(target));
                 let mut ended: u64 = changes(&run(connection, resume).await?, 0);
-                if let Some(handler) = limited {
+                if let Some(handler) = change.ends_rate_limits_of() {
                     ended += store.end_rate_limits(connection, handler).await?;
                 }
                 affected += ended.min(1);
                 continue;
             }
-            Edit::EndSession(owner) => {
+            Change::EndSession(owner) => {
                 let binds = Binds::default().with("owner", owner);
                 (vec![Call::new(&sql.end_session, binds)], 0..1)
             }
-            Edit::HandOver(from, to, limit) => {
-                let moved = hand_over(store, connection, from, to, limit as u64).await?;
+            Change::HandOver { from, to, limit } => {
+                let moved = hand_over(store, connection, from, to, *limit as u64).await?;
                 has_more |= moved != Some(0);
                 affected += moved.unwrap_or(0);
                 continue;
             }
-            Edit::Purge(_) => (std::mem::take(&mut deletes.calls), 0..1),
+            Change::Purge(_) => (std::mem::take(&mut deletes.calls), 0..1),
         };
         for call in calls {
             let outcomes = run(connection, call).await?;

@@ -5,10 +5,8 @@
 //! Advancing the version needs the same lock, so afterwards no open transaction has read an earlier version.
 
 use relaybus::event::{EventId, EventType};
-use relaybus::store::operate::{Answer, Edits, Page, Record, Step};
-use relaybus::store::subscriptions::{
-    EventSummary, Subscription, SubscriptionChange, SubscriptionStore,
-};
+use relaybus::store::operate::{Answer, Page};
+use relaybus::store::subscriptions::{EventSummary, Subscription, SubscriptionStore};
 use relaybus::{Result, clock::Timestamp, registry::HandlerId};
 use sqlx::Row;
 use sqlx::sqlite::SqliteRow;
@@ -16,7 +14,6 @@ use sqlx::sqlite::SqliteRow;
 use super::Operator;
 use super::cursor::{PageCursor, page_of, rows_for};
 use super::rows::handlers;
-use super::step::apply;
 use crate::ids::decode_id;
 use crate::sqlite::connection::call::first_row;
 use crate::sqlite::encoding::args::{Binds, JsonText, integer, json_array};
@@ -153,14 +150,6 @@ impl SubscriptionStore for Operator {
                 .await?;
             Ok(found.into_iter().flatten().collect())
         })
-    }
-
-    fn apply_change<'a>(
-        &'a self,
-        step: &'a Step,
-        change: &'a SubscriptionChange,
-    ) -> Answer<'a, Record> {
-        Box::pin(apply(self, Edits::of_subscription(step, change)))
     }
 }
 

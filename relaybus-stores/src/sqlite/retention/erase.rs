@@ -25,7 +25,7 @@ const PAGE: usize = 2_000;
 const TRANSACTION: usize = 128;
 
 impl Retention {
-    pub(crate) async fn erase_payloads(&self, request: &EraseRequest<'_>) -> Result<u64> {
+    pub(crate) async fn erase(&self, request: &EraseRequest<'_>) -> Result<u64> {
         let ids: Vec<String> = request
             .events
             .iter()
@@ -68,7 +68,7 @@ impl Retention {
         Ok(erased)
     }
 
-    pub(crate) async fn unerased_events(&self, after: Option<&str>) -> Result<Page<EventId>> {
+    pub(crate) async fn unerased_page(&self, after: Option<&str>) -> Result<Page<EventId>> {
         let after: i64 = after.and_then(|text| text.parse().ok()).unwrap_or(0);
         let binds = Binds::default()
             .with("headers", ERASED_HEADERS)

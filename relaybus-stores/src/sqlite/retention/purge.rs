@@ -61,7 +61,7 @@ pub(crate) struct Deletes {
 }
 
 impl Retention {
-    pub(crate) async fn purge(&self, request: &PurgeRequest) -> Result<Purged> {
+    pub(crate) async fn purge_once(&self, request: &PurgeRequest) -> Result<Purged> {
         let mut purged = Purged::default();
         let limit = request.limit.min(MAX_ROWS);
         if limit == 0 {

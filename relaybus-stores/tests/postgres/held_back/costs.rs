@@ -118,6 +118,8 @@ impl Service {
             ];
             database
                 .store
+                .parts()
+                .outbox
                 .append_alone(&batch(blocked, at(0)))
                 .await
                 .unwrap();
@@ -203,6 +205,8 @@ impl Service {
                 });
                 self.database
                     .store
+                    .parts()
+                    .outbox
                     .append_alone(&batch(drafts, now))
                     .await
                     .unwrap();

@@ -148,6 +148,8 @@ impl History {
     async fn publish(&self, draft: Draft) {
         self.database
             .store
+            .parts()
+            .outbox
             .append_alone(&batch([draft], self.now()))
             .await
             .unwrap();
@@ -202,7 +204,7 @@ impl History {
             key: OrderingKey::new("key-0").ok(),
         };
         Some(match kind {
-            10 => Change::Deliver(DeliveryId::new(
+            10 => Change::deliver(DeliveryId::new(
                 handler(HANDLER),
                 self.foreign.pop()?.envelope.id,
             )),

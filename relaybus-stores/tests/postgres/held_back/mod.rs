@@ -88,7 +88,7 @@ impl Database {
     }
 
     fn admin(&self) -> &dyn AdminStore {
-        self.store.operate().unwrap()
+        &*self.store.parts().admin
     }
 
     async fn act(&self, change: Change, now: Timestamp) -> u64 {
@@ -96,7 +96,7 @@ impl Database {
             plan: format!("{:032x}", fastrand::u128(..)),
             steps_before: 0,
             body: "{}".to_owned(),
-            change,
+            changes: vec![(change, now)],
             is_last: true,
             now,
         };

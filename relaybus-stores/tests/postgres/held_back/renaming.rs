@@ -17,7 +17,13 @@ async fn a_session_survives_a_lost_response_while_its_row_is_renumbered() {
     let mut workers: [Worker; 1] = [Worker::open(&database.store, &["h"], at(0)).await];
     let _old: PgConnection = database.run(READER).await;
     let events = batch((0..201).map(|n| event(&format!("event-{n}"))), at(0));
-    database.store.append_alone(&events).await.unwrap();
+    database
+        .store
+        .parts()
+        .outbox
+        .append_alone(&events)
+        .await
+        .unwrap();
     let held: Vec<Claimed> = workers[0].claim_all(200, at(0)).await;
     database.await_marks(&mut workers, true, at(0)).await;
     let [mut worker] = workers;

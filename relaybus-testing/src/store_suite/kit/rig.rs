@@ -56,7 +56,7 @@ impl<'f, F: StoreFactory> Rig<'f, F> {
     /// Returns `true` if the store keeps a history of completed deliveries.
     #[must_use]
     pub fn keeps_history(&self) -> bool {
-        self.store.capabilities().completion_history
+        self.store.parts().backend.capabilities().completion_history
     }
 
     /// Appends events in their own transaction. Each event is due at `now`, unless its [`Draft`] sets another due time.
@@ -78,8 +78,13 @@ impl<'f, F: StoreFactory> Rig<'f, F> {
         let mut all = Vec::new();
         let mut query = query;
         loop {
-            let DeliveryPage { deliveries, next } =
-                self.store.list_deliveries(&query, now).await.unwrap();
+            let DeliveryPage { deliveries, next } = self
+                .store
+                .parts()
+                .admin
+                .list_deliveries(&query, now)
+                .await
+                .unwrap();
             assert!(
                 deliveries.len() <= query.limit,
                 "a page of {} for a limit of {}",
@@ -110,7 +115,7 @@ impl<'f, F: StoreFactory> Rig<'f, F> {
 
     /// Returns the store's statistics.
     pub async fn statistics(&self, now: Timestamp) -> Statistics {
-        self.store.statistics(now).await.unwrap()
+        self.store.parts().statistics(now).await.unwrap()
     }
 
     /// Closes every store instance that the fixture opened.
@@ -129,7 +134,12 @@ pub async fn append<S: EventStore>(
     now: Timestamp,
 ) -> Vec<AppendOutcome> {
     let batch = batch(drafts, now);
-    let Appended { outcomes } = store.append_alone(&batch).await.expect("append");
+    let Appended { outcomes } = store
+        .parts()
+        .outbox
+        .append_alone(&batch)
+        .await
+        .expect("append");
     assert_eq!(outcomes.len(), batch.events.len(), "one outcome an event");
     outcomes
 }
@@ -144,7 +154,7 @@ pub async fn refused<S: EventStore>(
     drafts: impl IntoIterator<Item = Draft>,
     now: Timestamp,
 ) {
-    expect_conflict(store.append_alone(&batch(drafts, now)).await);
+    expect_conflict(store.parts().outbox.append_alone(&batch(drafts, now)).await);
 }
 
 /// Appends events in `transaction`, and asserts that the store rejects them because an id is already in use with

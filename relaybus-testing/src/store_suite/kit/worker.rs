@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use relaybus::store::{
     AfterCrash, ClaimRequest, Claimed, Completed, HandlerSlots, Lease, Run, RunPart,
-    SessionRequest, Settled, Settlement, Turn, TurnRequest, Verdict,
+    SessionRequest, Settled, Settlement, StoreSession, Turn, TurnRequest, Verdict,
 };
 use relaybus::{Result, clock::Timestamp, registry::HandlerId, store::EventStore};
 
@@ -15,7 +15,7 @@ use super::{LEASE, LOOKS, handler, ids};
 /// checks for crashed workers.
 pub struct Worker<S: EventStore> {
     store: Arc<S>,
-    session: S::Session,
+    session: Box<dyn StoreSession>,
     slots: Vec<HandlerSlots>,
     bytes: usize,
     finished: Vec<Lease>,
@@ -69,7 +69,12 @@ impl<S: EventStore> Worker<S> {
         let ids: Vec<HandlerId> = handlers.iter().map(|name| handler(name)).collect();
         let owner = format!("worker-{:032x}", fastrand::u128(..));
         let request = adjust(SessionRequest::new(owner, ids.clone(), LEASE, now));
-        let session = store.open_session(&request).await.expect("open a session");
+        let session = store
+            .parts()
+            .outbox
+            .open_session(&request)
+            .await
+            .expect("open a session");
         let slots = ids
             .into_iter()
             .map(|id| HandlerSlots::new(id, usize::MAX))
@@ -124,12 +129,12 @@ impl<S: EventStore> Worker<S> {
 
     /// Calls the store's `turn` method (one dispatch cycle) with `request`, unchanged.
     pub async fn send(&mut self, request: &TurnRequest<'_>) -> Result<Turn> {
-        self.store.turn(&mut self.session, request).await
+        self.session.turn(request).await
     }
 
     /// Returns the worker's store session, so that a test can call store methods that the worker does not wrap.
-    pub fn session(&mut self) -> &mut S::Session {
-        &mut self.session
+    pub fn session(&mut self) -> &mut dyn StoreSession {
+        &mut *self.session
     }
 
     /// Runs one dispatch cycle. It renews the worker's lease, checks for crashed workers and completes the deliveries
@@ -147,7 +152,7 @@ impl<S: EventStore> Worker<S> {
         request.sweep = true;
         request.finished = &self.finished;
         request.claim = Some(ClaimRequest::new(&self.slots, limit, run_length).bytes(self.bytes));
-        let turn = self.store.turn(&mut self.session, &request).await?;
+        let turn = self.session.turn(&request).await?;
         self.finished.clear();
         self.taken_over += turn.taken_over;
         assert_eq!(
@@ -256,11 +261,7 @@ impl<S: EventStore> Worker<S> {
         let mut request = TurnRequest::new(now).completing(completed);
         request.renew = Some(now.after(LEASE));
         request.finished = &self.finished;
-        let turn = self
-            .store
-            .turn(&mut self.session, &request)
-            .await
-            .expect("a turn");
+        let turn = self.session.turn(&request).await.expect("a turn");
         self.finished.clear();
         assert!(
             turn.runs.is_empty(),
@@ -286,11 +287,7 @@ impl<S: EventStore> Worker<S> {
         settlements: &[Settlement],
         now: Timestamp,
     ) -> Vec<Settled> {
-        let answers = self
-            .store
-            .settle(&mut self.session, settlements, now)
-            .await
-            .expect("settle");
+        let answers = self.session.settle(settlements, now).await.expect("settle");
         assert_eq!(
             answers.len(),
             settlements.len(),
@@ -335,10 +332,7 @@ impl<S: EventStore> Worker<S> {
 
     /// Shuts the worker down gracefully, by closing its store session.
     pub async fn close(self, now: Timestamp) {
-        self.store
-            .close_session(self.session, now)
-            .await
-            .expect("close a session");
+        self.session.close(now).await.expect("close a session");
     }
 }
 

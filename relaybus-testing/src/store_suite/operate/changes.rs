@@ -16,9 +16,7 @@ use crate::store_suite::kit::{
 /// Checks that dead letters with the same ordering key are listed in event order, regardless of when and why they
 /// failed. After a requeue, each one must return to its original position in that order, with the requested due time.
 pub async fn requeued_deliveries_keep_their_places<F: StoreFactory>(f: &F) {
-    let Some(rig) = Rig::operated(f).await else {
-        return;
-    };
+    let rig = Rig::open(f).await;
     rig.settled("h", keyed(["k1", "k2"]), dies_of("one"), at(0))
         .await;
     rig.settled(
@@ -59,9 +57,7 @@ pub async fn requeued_deliveries_keep_their_places<F: StoreFactory>(f: &F) {
 /// Checks that an operator can deliver an event to a handler that never had a delivery for it, but not to a handler
 /// whose delivery was discarded.
 pub async fn an_event_remembers_what_was_discarded_and_delivered<F: StoreFactory>(f: &F) {
-    let Some(rig) = Rig::operated(f).await else {
-        return;
-    };
+    let rig = Rig::open(f).await;
     rig.settled(
         "h",
         [event("k1").key("k"), event("free").key("k").unordered()],
@@ -69,7 +65,7 @@ pub async fn an_event_remembers_what_was_discarded_and_delivered<F: StoreFactory
         at(0),
     )
     .await;
-    let deliver = async |name, id, now| rig.change(Change::Deliver(delivery(name, id)), now).await;
+    let deliver = async |name, id, now| rig.change(Change::deliver(delivery(name, id)), now).await;
     assert_eq!(deliver("new", "never", at(1)).await, 0);
     for (id, in_order) in [("k1", Some(key("k"))), ("free", None)] {
         assert_eq!(deliver("new", id, at(1)).await, 1);
@@ -99,9 +95,7 @@ pub async fn an_event_remembers_what_was_discarded_and_delivered<F: StoreFactory
 /// Checks changes to a delayed event's deliveries that were read before one of them joined its key. The change to the
 /// other handler's delivery applies, and that to the joined one does not strand the key's next delivery.
 pub async fn a_change_that_races_with_a_join_strands_nothing<F: StoreFactory>(f: &F) {
-    let Some(rig) = Rig::operated(f).await else {
-        return;
-    };
+    let rig = Rig::open(f).await;
     let delayed = event("delayed").key("k").to(&["h", "i"]).due(at(900));
     rig.append([delayed.unordered()], at(0)).await;
     let early = run_now(&rig.seen("h", "delayed").await);
@@ -127,9 +121,7 @@ pub async fn a_change_that_races_with_a_join_strands_nothing<F: StoreFactory>(f:
 /// Checks that the admin action `Change::RunNow` makes a delivery due immediately. The delivery keeps its attempt
 /// count, and does not overtake earlier deliveries with the same ordering key.
 pub async fn what_runs_now_keeps_its_attempts_and_its_place<F: StoreFactory>(f: &F) {
-    let Some(rig) = Rig::operated(f).await else {
-        return;
-    };
+    let rig = Rig::open(f).await;
     rig.settled("h", keyed(["k1"]), again(at(900)), at(0)).await;
     rig.append(
         [
@@ -162,9 +154,7 @@ pub async fn what_runs_now_keeps_its_attempts_and_its_place<F: StoreFactory>(f: 
 /// Checks that the admin action `Change::GiveUp` moves a delivery to the dead-letter queue without counting an attempt,
 /// and unblocks later deliveries with the same ordering key.
 pub async fn giving_up_frees_the_key<F: StoreFactory>(f: &F) {
-    let Some(rig) = Rig::operated(f).await else {
-        return;
-    };
+    let rig = Rig::open(f).await;
     rig.settled("h", keyed(["k1"]), again(at(900)), at(0)).await;
     rig.append(keyed(["k2", "k3", "k4"]), at(1)).await;
     rig.append([event("later").due(at(900))], at(1)).await;
@@ -195,9 +185,7 @@ pub async fn giving_up_frees_the_key<F: StoreFactory>(f: &F) {
 /// changed since the operator read it, or its status does not allow the action. For example, only a dead letter can be
 /// requeued.
 pub async fn what_a_worker_did_meanwhile_stands<F: StoreFactory>(f: &F) {
-    let Some(rig) = Rig::operated(f).await else {
-        return;
-    };
+    let rig = Rig::open(f).await;
     let expect_no_hit = async |changes: &[Change], now| {
         for change in changes {
             assert_eq!(rig.change(change.clone(), now).await, 0, "{change:?}");
@@ -241,9 +229,7 @@ pub async fn what_a_worker_did_meanwhile_stands<F: StoreFactory>(f: &F) {
 /// Checks that a worker's session (its registration with the store) is listed until it ends. When an operator ends the
 /// session, an attempt is counted for the worker's running deliveries, as after a crash.
 pub async fn a_session_is_listed_until_it_is_ended<F: StoreFactory>(f: &F) {
-    let Some(rig) = Rig::operated(f).await else {
-        return;
-    };
+    let rig = Rig::open(f).await;
     let sessions = async |now| rig.admin().sessions(now, now).await.unwrap();
     rig.worker(&["h"], at(0)).await.close(at(0)).await;
     assert_eq!(sessions(at(0)).await, []);
@@ -285,9 +271,7 @@ pub async fn a_session_is_listed_until_it_is_ended<F: StoreFactory>(f: &F) {
 /// Checks that a manual purge of old events continues in batches until it is finished. The audit log must record how
 /// many events and dead letters the purge deleted.
 pub async fn a_purge_is_recorded<F: StoreFactory>(f: &F) {
-    let Some(rig) = Rig::operated(f).await else {
-        return;
-    };
+    let rig = Rig::open(f).await;
     let day = |n: i64| at(n * 86_400);
     rig.settled("h", ["d1", "d2", "d3"].map(event), buried(), day(0))
         .await;
@@ -316,9 +300,7 @@ pub async fn a_purge_is_recorded<F: StoreFactory>(f: &F) {
 /// previous purge may have skipped events that were still unhandled. If those have been handled since, the manual purge
 /// must delete them.
 pub async fn an_operators_purge_begins_at_the_beginning<F: StoreFactory>(f: &F) {
-    let Some(rig) = Rig::operated(f).await else {
-        return;
-    };
+    let rig = Rig::open(f).await;
     let day = |n: i64| at(n * 86_400);
     rig.append((0..6).map(|n| event(&format!("e{n}"))), day(0))
         .await;

@@ -13,24 +13,8 @@ use crate::store_suite::StoreFactory;
 use crate::store_suite::kit::{Draft, Rig, at, event, handler};
 
 impl<'f, F: StoreFactory> Rig<'f, F> {
-    /// A fresh store, unless it cannot be operated and its factory says so.
-    pub(super) async fn operated(f: &'f F) -> Option<Self> {
-        let rig = Self::open(f).await;
-        let is_operated = rig.store().operate().is_some();
-        assert_eq!(
-            is_operated,
-            f.is_operated(),
-            "`EventStore::operate` and `StoreFactory::is_operated` disagree"
-        );
-        if is_operated {
-            return Some(rig);
-        }
-        rig.close().await;
-        None
-    }
-
     pub(super) fn admin(&self) -> &dyn AdminStore {
-        self.store().operate().unwrap()
+        &*self.store().parts().admin
     }
 
     /// Makes a change as an action of its own. Returns its hits.
@@ -116,7 +100,7 @@ pub(super) fn step(change: Change, now: Timestamp) -> Step {
         plan: format!("{:032x}", fastrand::u128(..)),
         steps_before: 0,
         body: "{}".to_owned(),
-        change,
+        changes: vec![(change, now)],
         is_last: true,
         now,
     }

@@ -2,7 +2,6 @@
 
 use relaybus::event::{EventId, Headers};
 use relaybus::store::operate::{Change, Step};
-use relaybus::store::subscriptions::SubscriptionChange;
 use relaybus::store::{
     AppendBatch, AppendOutcome, ERASED_HEADERS, ERASED_PAYLOAD, EraseRequest, EventStore,
     StoreTransaction,
@@ -14,9 +13,7 @@ use crate::store_suite::kit::{Rig, Worker, append_in, at, batch, begin, buried, 
 
 /// Checks which states of its deliveries keep an event's payload, and that an erased event is still deduplicated.
 pub async fn only_finished_events_are_erased<F: StoreFactory>(f: &F) {
-    let Some(rig) = Rig::operated(f).await else {
-        return;
-    };
+    let rig = Rig::open(f).await;
     let mut done = event("done").to(&["done"]);
     done.envelope.headers = Headers::new([("secret", "x")]).unwrap();
     let events = [
@@ -48,8 +45,24 @@ pub async fn only_finished_events_are_erased<F: StoreFactory>(f: &F) {
         }
     }
     let mut request = EraseRequest::new(&all);
-    assert_eq!(rig.store().erase_payloads(&request).await.unwrap(), 2);
-    assert_eq!(rig.store().erase_payloads(&request).await.unwrap(), 0);
+    assert_eq!(
+        rig.store()
+            .parts()
+            .retention
+            .erase_payloads(&request)
+            .await
+            .unwrap(),
+        2
+    );
+    assert_eq!(
+        rig.store()
+            .parts()
+            .retention
+            .erase_payloads(&request)
+            .await
+            .unwrap(),
+        0
+    );
     let erased = rig.locate("done").await.unwrap().event.envelope;
     assert_eq!(
         (erased.payload.as_str(), erased.headers.as_json()),
@@ -61,7 +74,12 @@ pub async fn only_finished_events_are_erased<F: StoreFactory>(f: &F) {
     );
 
     request.keeps_dead = false;
-    rig.store().erase_payloads(&request).await.unwrap();
+    rig.store()
+        .parts()
+        .retention
+        .erase_payloads(&request)
+        .await
+        .unwrap();
     let needed = vec![
         "delayed",
         "follower",
@@ -76,14 +94,20 @@ pub async fn only_finished_events_are_erased<F: StoreFactory>(f: &F) {
 
 /// Checks that neither a duplicate nor an admin action gives an erased event a delivery, and that a scan reports it.
 pub async fn an_erased_event_gets_no_delivery<F: StoreFactory>(f: &F) {
-    let Some(rig) = Rig::operated(f).await else {
-        return;
-    };
+    let rig = Rig::open(f).await;
     let events = || [event("plain"), event("keyed").key("k"), event("intact")];
     rig.append(events().map(|draft| draft.to(&[])), at(0)).await;
     let all: [EventId; 3] = ["plain", "keyed", "intact"].map(event_id);
     let request = EraseRequest::new(&all[..2]);
-    assert_eq!(rig.store().erase_payloads(&request).await.unwrap(), 2);
+    assert_eq!(
+        rig.store()
+            .parts()
+            .retention
+            .erase_payloads(&request)
+            .await
+            .unwrap(),
+        2
+    );
 
     let expected: [AppendOutcome; 3] = [0, 0, 1].map(|added| AppendOutcome::Known { added });
     for (mut draft, outcome) in events().into_iter().zip(expected) {
@@ -94,7 +118,13 @@ pub async fn an_erased_event_gets_no_delivery<F: StoreFactory>(f: &F) {
         draft = draft.to(&["aliased"]);
         let mut aliased: AppendBatch = batch([draft], at(1));
         aliased.events[0].alias = Some(event_id("alias"));
-        let appended = rig.store().append_alone(&aliased).await.unwrap();
+        let appended = rig
+            .store()
+            .parts()
+            .outbox
+            .append_alone(&aliased)
+            .await
+            .unwrap();
         assert_eq!(appended.outcomes, [outcome]);
     }
     let mut transaction = begin(&**rig.store()).await;
@@ -103,20 +133,18 @@ pub async fn an_erased_event_gets_no_delivery<F: StoreFactory>(f: &F) {
     assert_eq!(outcomes.await, expected);
     transaction.commit().await.unwrap();
     for (id, hits) in [("plain", 0), ("keyed", 0), ("intact", 1)] {
-        let deliver = Change::Deliver(delivery("delivered", id));
+        let deliver = Change::deliver(delivery("delivered", id));
         assert_eq!(rig.change(deliver, at(1)).await, hits, "{id}");
     }
-    if let Some(store) = rig.store().subscription_store() {
-        let backfill = SubscriptionChange::Deliver(handler("backfilled"), all.to_vec());
-        let step: Step = step(Change::Discard(Vec::new()), at(1));
-        assert_eq!(store.apply_change(&step, &backfill).await.unwrap().count, 1);
-        let scanned = store.scan_events(None, None, 10).await.unwrap().items;
-        let erased = scanned.iter().filter(|event| event.is_erased);
-        assert_eq!(
-            sorted(erased.map(|event| event.id.as_str()).collect()),
-            ["keyed", "plain"]
-        );
-    }
+    let store = &*rig.store().parts().subscriptions;
+    let backfill = Change::Deliver(handler("backfilled"), all.to_vec());
+    assert_eq!(rig.change(backfill, at(1)).await, 1);
+    let scanned = store.scan_events(None, None, 10).await.unwrap().items;
+    let erased = scanned.iter().filter(|event| event.is_erased);
+    assert_eq!(
+        sorted(erased.map(|event| event.id.as_str()).collect()),
+        ["keyed", "plain"]
+    );
     for id in ["plain", "keyed"] {
         let located = rig.locate(id).await.unwrap();
         assert!(
@@ -129,15 +157,15 @@ pub async fn an_erased_event_gets_no_delivery<F: StoreFactory>(f: &F) {
 
 /// Checks that the pages of unerased events cover a large store once.
 pub async fn every_unerased_event_is_listed_once<F: StoreFactory>(f: &F) {
-    let Some(rig) = Rig::operated(f).await else {
-        return;
-    };
+    let rig = Rig::open(f).await;
     let names: Vec<String> = (0..2_100).map(|n| format!("e{n:04}")).collect();
     rig.append(names.iter().map(|name| event(name).to(&[]).fresh()), at(0))
         .await;
     let first: Vec<EventId> = names[..50].iter().map(|name| event_id(name)).collect();
     assert_eq!(
         rig.store()
+            .parts()
+            .retention
             .erase_payloads(&EraseRequest::new(&first))
             .await
             .unwrap(),
@@ -150,22 +178,22 @@ pub async fn every_unerased_event_is_listed_once<F: StoreFactory>(f: &F) {
 /// Checks adding a delivery while its event is being erased. Either the event gets the delivery and keeps its payload,
 /// or it is erased and gets none.
 pub async fn erasing_races_with_a_new_delivery<F: StoreFactory>(f: &F) {
-    let Some(mut rig) = Rig::operated(f).await else {
-        return;
-    };
+    let mut rig = Rig::open(f).await;
     let eraser = rig.another().await;
     for round in 0..15 {
         let name = format!("e{round}");
         rig.append([event(&name).to(&[])], at(0)).await;
         let ids = [event_id(&name)];
         let payload = async || rig.locate(&name).await.unwrap().event.envelope.payload;
-        let adding = rig.change(Change::Deliver(delivery("h", &name)), at(1));
+        let adding = rig.change(Change::deliver(delivery("h", &name)), at(1));
         let erasing = async {
             // The erase starts at another point of the delivery's transaction in each round.
             for _ in 0..round % 5 {
                 payload().await;
             }
             eraser
+                .parts()
+                .retention
                 .erase_payloads(&EraseRequest::new(&ids))
                 .await
                 .unwrap()
@@ -180,7 +208,13 @@ pub async fn erasing_races_with_a_new_delivery<F: StoreFactory>(f: &F) {
 async fn unerased<F: StoreFactory>(rig: &Rig<'_, F>) -> Vec<String> {
     let (mut all, mut after): (Vec<String>, Option<String>) = (Vec::new(), None);
     loop {
-        let page = rig.store().unerased_events(after.as_deref()).await.unwrap();
+        let page = rig
+            .store()
+            .parts()
+            .retention
+            .unerased_events(after.as_deref())
+            .await
+            .unwrap();
         all.extend(page.items.iter().map(ToString::to_string));
         after = page.next;
         if after.is_none() {

@@ -10,8 +10,8 @@ use relaybus::clock::{Clock, Timestamp};
 use relaybus::store::DeliveryStatus::{Dead, Pending, Processing};
 use relaybus::store::operate::Change;
 use relaybus::store::{
-    Completed, DeliveryId, DeliveryQuery, EventStore, Run, RunPart, Settled, Settlement, Verdict,
-    forward_store,
+    Completed, DeliveryId, DeliveryQuery, EventStore, Intercepted, Interceptor, Outbox, Run,
+    RunPart, Settled, Settlement, Verdict,
 };
 
 use super::desk::{give_up, hand_over, key, pause, requeue, run_now, sorted};
@@ -30,9 +30,7 @@ pub async fn next_is_what_a_free_worker_takes<F: StoreFactory>(f: &F) {
     let seeds = std::env::var("RELAYBUS_EXPLAIN_SEEDS").map_or(2, |text| text.parse().unwrap());
     let (mut taken, mut left) = (0, 0);
     for seed in 0..seeds {
-        let Some(rig) = Rig::operated(f).await else {
-            return;
-        };
+        let rig = Rig::open(f).await;
         let worker = rig.worker(&["h", "i"], at(0)).await;
         let mut history = History {
             rig,
@@ -135,7 +133,11 @@ impl<F: StoreFactory> History<'_, F> {
     }
 
     async fn explain(&self, now: Timestamp) -> Vec<(DeliveryId, Why)> {
-        let admin = Admin::over(WithoutClock(Arc::clone(self.rig.store()))).clock(Standing(now));
+        let admin = Admin::over(Intercepted::sharing(
+            Arc::clone(self.rig.store()),
+            Arc::new(WithoutClock),
+        ))
+        .clock(Standing(now));
         let mut whys = Vec::new();
         for id in self.stored(now).await {
             let why = admin.explain(&id).await.unwrap().why;
@@ -173,15 +175,13 @@ fn first_of(run: &Run) -> DeliveryId {
     run.deliveries[0].lease.delivery_id()
 }
 
-/// A store that goes by the suite's time, also where its server has a clock.
-struct WithoutClock<S>(Arc<S>);
+/// Makes a store go by the suite's time, also where its server has a clock.
+struct WithoutClock;
 
-impl<S: EventStore> EventStore for WithoutClock<S> {
-    type Family = S::Family;
-    type Transaction = S::Transaction;
-    type Session = S::Session;
-
-    forward_store!(0, except server_time);
+impl Interceptor for WithoutClock {
+    async fn server_time(&self, _: &dyn Outbox) -> relaybus::Result<Option<Timestamp>> {
+        Ok(None)
+    }
 }
 
 /// The suite's steady time is its wall time.

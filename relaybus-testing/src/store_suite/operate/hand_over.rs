@@ -11,9 +11,7 @@ use crate::store_suite::kit::{Rig, again, at, buried, event, handler, ids, sorte
 /// replace the old handler with the new one in each event's list of handlers, so that the deliveries can later be
 /// reassigned back.
 pub async fn deliveries_are_handed_over_as_they_are<F: StoreFactory>(f: &F) {
-    let Some(rig) = Rig::operated(f).await else {
-        return;
-    };
+    let rig = Rig::open(f).await;
     rig.settled(
         "old",
         [event("dead"), event("k1").key("k")],
@@ -79,9 +77,7 @@ pub async fn deliveries_are_handed_over_as_they_are<F: StoreFactory>(f: &F) {
 /// Checks that reassigning deliveries to another handler (a hand-over) preserves the order within each ordering key.
 /// The deliveries move oldest first, and are merged with the new handler's deliveries in event order.
 pub async fn a_hand_over_keeps_the_order_of_a_key<F: StoreFactory>(f: &F) {
-    let Some(rig) = Rig::operated(f).await else {
-        return;
-    };
+    let rig = Rig::open(f).await;
     // Due in another order than that of their key.
     for (id, name, due) in [
         ("k1", "old", 9),
@@ -122,9 +118,7 @@ pub async fn a_hand_over_keeps_the_order_of_a_key<F: StoreFactory>(f: &F) {
 pub async fn a_hand_over_waits_for_a_session_and_takes_what_an_ended_one_held<F: StoreFactory>(
     f: &F,
 ) {
-    let Some(rig) = Rig::operated(f).await else {
-        return;
-    };
+    let rig = Rig::open(f).await;
     rig.append(
         keyed(["k1", "k2", "k3"]).map(|draft| draft.to(&["old"])),
         at(0),
@@ -139,7 +133,10 @@ pub async fn a_hand_over_waits_for_a_session_and_takes_what_an_ended_one_held<F:
 
     let owner = rig.seen("old", "k1").await.session.unwrap();
     assert_eq!(rig.change(Change::EndSession(owner), at(3)).await, 1);
-    assert_eq!(rig.finish(beside.change, at(4)).await.count, 4);
+    assert_eq!(
+        rig.finish(beside.changes[0].0.clone(), at(4)).await.count,
+        4
+    );
     assert_eq!(rig.seen("new", "k1").await.attempts, 1);
     let ran = rig.worker(&["new"], at(5)).await.drain(at(5)).await;
     assert_eq!(only("k", ids(&ran)), ["k1", "k2", "k3"]);
@@ -150,9 +147,7 @@ pub async fn a_hand_over_waits_for_a_session_and_takes_what_an_ended_one_held<F:
 /// the new handler is running another delivery with the same ordering key. The new handler must also never get an event
 /// twice.
 pub async fn a_hand_over_leaves_what_runs_and_doubles_nothing<F: StoreFactory>(f: &F) {
-    let Some(rig) = Rig::operated(f).await else {
-        return;
-    };
+    let rig = Rig::open(f).await;
     rig.append([event("done").to(&["old", "new"])], at(2)).await;
     let mut new = rig.worker(&["new"], at(2)).await;
     assert_eq!(ids(&new.drain(at(2)).await), ["done"]);

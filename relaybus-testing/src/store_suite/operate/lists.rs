@@ -12,9 +12,7 @@ use crate::store_suite::kit::{Rig, again, at, buried, event, handler};
 /// time. The second lists the deliveries of one ordering key, in event order. The third lists failed deliveries that
 /// block an ordering key.
 pub async fn the_unfinished_are_listed_in_their_orders<F: StoreFactory>(f: &F) {
-    let Some(rig) = Rig::operated(f).await else {
-        return;
-    };
+    let rig = Rig::open(f).await;
     rig.settled("h", keyed(["k0"]), buried(), at(0)).await;
     for (id, due) in [("k1", 70), ("j1", 50), ("m1", 60)] {
         rig.settled("h", keyed([id]), again(at(due)), at(1)).await;
@@ -59,9 +57,7 @@ pub async fn the_unfinished_are_listed_in_their_orders<F: StoreFactory>(f: &F) {
 /// Checks that dead letters are grouped by handler and error fingerprint (a value that similar errors share), and can
 /// be counted and listed by group and time range.
 pub async fn dead_letters_are_grouped_by_their_kind<F: StoreFactory>(f: &F) {
-    let Some(rig) = Rig::operated(f).await else {
-        return;
-    };
+    let rig = Rig::open(f).await;
     for (second, id) in (1..).zip(["a1", "b2", "a3", "b4", "a5"]) {
         let message = format!("{} failed for order {second}", &id[..1]);
         rig.settled("h", [event(id)], dies_of(&message), at(second))
@@ -133,9 +129,7 @@ pub async fn dead_letters_are_grouped_by_their_kind<F: StoreFactory>(f: &F) {
 /// Checks that pagination returns each delivery once even if all timestamps are equal, and continues even if the last
 /// row of a page was deleted. An invalid cursor is rejected, and the list for an unknown handler is empty.
 pub async fn a_page_goes_on_where_the_last_one_ended<F: StoreFactory>(f: &F) {
-    let Some(rig) = Rig::operated(f).await else {
-        return;
-    };
+    let rig = Rig::open(f).await;
     let all = ["k1", "k2", "k3", "k4", "k5", "k6", "k7"];
     rig.settled("h", keyed(all), buried(), at(0)).await;
     let plain = ["p1", "p2", "p3", "p4", "p5"];

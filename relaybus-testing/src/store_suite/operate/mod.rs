@@ -1,8 +1,6 @@
 //! Contract tests for the admin queries and actions of [`AdminStore`](relaybus::store::operate::AdminStore).
 //!
-//! If your store has no admin interface, return `false` from
-//! [`StoreFactory::is_operated`](super::StoreFactory::is_operated). These tests then only check that the interface is
-//! absent. They do not measure the cost of queries, so cover that in the store's own tests.
+//! These tests do not measure the cost of queries, so cover that in the store's own tests.
 
 mod changes;
 mod desk;

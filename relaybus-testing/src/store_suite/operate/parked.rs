@@ -58,7 +58,11 @@ pub async fn a_parked_key_waits_until_its_dead_letter_is_requeued<F: StoreFactor
     let handled = successor.drain(at(101)).await;
     assert_eq!(ids(&handled), ["k4"], "a worker that does not park");
     assert_eq!(handled[0].lease.handler, handler("i"));
-    let requeued = rig.store().requeue(&[delivery("h", "k1")], at(102)).await;
+    let requeued = rig
+        .store()
+        .parts()
+        .requeue(&[delivery("h", "k1")], at(102))
+        .await;
     assert_eq!(requeued.unwrap(), [Requeued::Requeued]);
     assert_eq!(
         ids(&successor.drain(at(102)).await),
@@ -83,9 +87,7 @@ pub async fn a_dead_letter_that_may_not_park_releases_its_key<F: StoreFactory>(f
 /// Checks that counts and listings show a parked dead letter once, as a dead letter, that no purge or action for
 /// pending deliveries changes it, and that a discard releases its key.
 pub async fn a_parked_dead_letter_is_counted_as_dead_and_never_purged<F: StoreFactory>(f: &F) {
-    let Some(rig) = Rig::operated(f).await else {
-        return;
-    };
+    let rig = Rig::open(f).await;
     let mut worker = Worker::open_parking(rig.store(), &["h"], at(1)).await;
     for id in ["k1", "m1", "n1"] {
         rig.append(keyed([id]), at(0)).await;
@@ -107,7 +109,7 @@ pub async fn a_parked_dead_letter_is_counted_as_dead_and_never_purged<F: StoreFa
     assert_eq!(rig.change(give_up(&parked), at(4)).await, 0);
     let mut purge = PurgeRequest::new(100);
     (purge.dead_before, purge.completed_before) = (Some(at(90_000)), Some(at(90_000)));
-    let purged = rig.store().purge(&purge).await.unwrap();
+    let purged = rig.store().parts().retention.purge(&purge).await.unwrap();
     assert_eq!((purged.dead, purged.events, purged.more), (0, 0, false));
 
     let queue = rig
@@ -162,9 +164,7 @@ pub async fn a_parked_dead_letter_is_counted_as_dead_and_never_purged<F: StoreFa
 /// an earlier delivery runs ahead of a parked dead letter, and that the key stays blocked until every parked dead letter
 /// is resolved.
 pub async fn a_parked_dead_letter_blocks_only_later_deliveries<F: StoreFactory>(f: &F) {
-    let Some(rig) = Rig::operated(f).await else {
-        return;
-    };
+    let rig = Rig::open(f).await;
     rig.append(keyed(["k1", "k2", "k3", "k4"]), at(0)).await;
     let mut worker = Worker::open_parking(rig.store(), &["h"], at(1)).await;
     park(&mut worker, "k1", at(1)).await;
@@ -210,9 +210,7 @@ pub async fn a_parked_dead_letter_blocks_only_later_deliveries<F: StoreFactory>(
 
 /// Checks that a key stays blocked after every step of a hand-over, and that the dead letter arrives parked.
 pub async fn a_hand_over_keeps_a_key_parked<F: StoreFactory>(f: &F) {
-    let Some(rig) = Rig::operated(f).await else {
-        return;
-    };
+    let rig = Rig::open(f).await;
     // The new handler has already had `m1`, so the hand-over deletes that dead letter.
     rig.append([event("m1").key("m").to(&["h", "new"])], at(0))
         .await;
@@ -248,9 +246,7 @@ pub async fn a_hand_over_keeps_a_key_parked<F: StoreFactory>(f: &F) {
 /// and requeues its dead letters.
 pub async fn parking_races_with_publishers_and_requeues<F: StoreFactory>(f: &F) {
     const EVENTS: usize = 12;
-    let Some(mut rig) = Rig::operated(f).await else {
-        return;
-    };
+    let mut rig = Rig::open(f).await;
     let (other, is_done) = (rig.another().await, Cell::new(false));
     let mut worker = Worker::open_parking(rig.store(), &["h"], at(1)).await;
     let publish = async {
@@ -260,11 +256,11 @@ pub async fn parking_races_with_publishers_and_requeues<F: StoreFactory>(f: &F) 
         }
     };
     let operate = async {
-        let admin = other.operate().unwrap();
+        let admin = &*other.parts().admin;
         while !is_done.get() {
             let parked = admin.parked(&handler("h"), None, 10).await.unwrap().items;
             let parked: Vec<_> = parked.into_iter().map(|letter| letter.id).collect();
-            other.requeue(&parked, at(1)).await.unwrap();
+            other.parts().requeue(&parked, at(1)).await.unwrap();
             tokio::task::yield_now().await;
         }
     };

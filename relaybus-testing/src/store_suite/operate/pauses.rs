@@ -10,9 +10,7 @@ use crate::store_suite::kit::{Rig, at, buried, event, handler, ids, sorted_ids};
 /// Checks that the deliveries of a paused handler are neither claimed nor modified. Deliveries that are already running
 /// can finish.
 pub async fn a_paused_handler_starts_nothing<F: StoreFactory>(f: &F) {
-    let Some(rig) = Rig::operated(f).await else {
-        return;
-    };
+    let rig = Rig::open(f).await;
     let begin = async |pause, now| rig.change(Change::Pause(pause), now).await;
     let end = async |target, now| rig.change(Change::Resume(target), now).await;
     assert_eq!(begin(pause("new", None), at(0)).await, 1);
@@ -69,9 +67,7 @@ pub async fn a_paused_handler_starts_nothing<F: StoreFactory>(f: &F) {
 /// Checks that workers claim no deliveries of an ordering key that an operator has paused. The key must stay paused
 /// even if a different delivery moves to the front of its queue. Deliveries with other keys must still be claimed.
 pub async fn a_paused_key_holds_up_nothing_else<F: StoreFactory>(f: &F) {
-    let Some(rig) = Rig::operated(f).await else {
-        return;
-    };
+    let rig = Rig::open(f).await;
     rig.settled("h", keyed(["k0"]), buried(), at(0)).await;
     rig.append(keyed(["k1", "k2", "k3"]), at(1)).await;
     let mut worker = rig.worker(&["h", "i"], at(1)).await;

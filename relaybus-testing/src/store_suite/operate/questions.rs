@@ -18,9 +18,7 @@ use crate::store_suite::kit::{Rig, again, at, buried, event, failure, handler, i
 /// result must include every handler that has unfinished deliveries or dead letters. A running delivery does not count
 /// as waiting.
 pub async fn queues_count_what_waits_is_later_and_is_dead<F: StoreFactory>(f: &F) {
-    let Some(rig) = Rig::operated(f).await else {
-        return;
-    };
+    let rig = Rig::open(f).await;
     assert!(
         rig.admin()
             .queues(Counting::Bounded, at(0))
@@ -75,9 +73,7 @@ pub async fn queues_count_what_waits_is_later_and_is_dead<F: StoreFactory>(f: &F
 /// Checks that an event's deliveries can be found by the event id, whatever has happened to them since the event was
 /// stored.
 pub async fn a_delivery_is_located_wherever_it_is<F: StoreFactory>(f: &F) {
-    let Some(rig) = Rig::operated(f).await else {
-        return;
-    };
+    let rig = Rig::open(f).await;
     let all = ["dead", "done", "fails", "held", "revived", "waits"];
     let drafts = [
         event("plain"),
@@ -100,6 +96,7 @@ pub async fn a_delivery_is_located_wherever_it_is<F: StoreFactory>(f: &F) {
     for draft in drafts {
         let id = draft.envelope.id.as_str();
         rig.store()
+            .parts()
             .requeue(&[delivery("revived", id)], at(5))
             .await
             .unwrap();
@@ -150,9 +147,7 @@ pub async fn a_delivery_is_located_wherever_it_is<F: StoreFactory>(f: &F) {
 /// Checks that each error that is recorded for a delivery is added to its failure history. The first entry and the last
 /// nine are kept, even after a requeue.
 pub async fn the_first_failure_and_the_last_nine_are_kept<F: StoreFactory>(f: &F) {
-    let Some(rig) = Rig::operated(f).await else {
-        return;
-    };
+    let rig = Rig::open(f).await;
     rig.append(keyed(["k1"]), at(0)).await;
     let mut worker = rig.worker(&["h"], at(0)).await;
     let (mut right, mut claims) = (Vec::new(), -1);
@@ -186,6 +181,7 @@ pub async fn the_first_failure_and_the_last_nine_are_kept<F: StoreFactory>(f: &F
         }
     }
     rig.store()
+        .parts()
         .requeue(&[delivery("h", "k1")], at(20))
         .await
         .unwrap();
@@ -196,9 +192,7 @@ pub async fn the_first_failure_and_the_last_nine_are_kept<F: StoreFactory>(f: &F
 /// Checks that the admin query `chain` reports a delivery's position among the unfinished deliveries with the same
 /// handler and ordering key. A running delivery counts as first in line, even if an earlier delivery was requeued.
 pub async fn a_chain_tells_whose_turn_it_is<F: StoreFactory>(f: &F) {
-    let Some(rig) = Rig::operated(f).await else {
-        return;
-    };
+    let rig = Rig::open(f).await;
     rig.settled("h", keyed(["k1", "z1"]), buried(), at(0)).await;
     rig.append(
         keyed(["k2", "k3", "k4"]).map(|draft| draft.to(&["h", "i"])),
@@ -243,9 +237,7 @@ pub async fn a_chain_tells_whose_turn_it_is<F: StoreFactory>(f: &F) {
 
 /// Checks that events can be searched by id or by id prefix, and listed newest first.
 pub async fn events_are_found_by_id_beginning_and_age<F: StoreFactory>(f: &F) {
-    let Some(rig) = Rig::operated(f).await else {
-        return;
-    };
+    let rig = Rig::open(f).await;
     let made = ["0", "1", "a", "b", "f"]
         .map(|digit| format!("019b76da-a8{digit}0-7000-8000-00000000000{digit}"));
     let mut all = vec!["a%b", "a_b", "aXb", "A%b", "a.*", "a\\b", "a😀", "019b-own"];
@@ -295,9 +287,7 @@ pub async fn events_are_found_by_id_beginning_and_age<F: StoreFactory>(f: &F) {
 /// Checks that every admin query and action accepts any text in handler ids, event ids, keys and errors, and compares
 /// these values by their bytes.
 pub async fn any_text_is_asked_for_and_acted_on<F: StoreFactory>(f: &F) {
-    let Some(rig) = Rig::operated(f).await else {
-        return;
-    };
+    let rig = Rig::open(f).await;
     let name = "$it's \"ü\" %.\\";
     let long = "x".repeat(64 * 1024 - 1);
     let texts = [

@@ -8,7 +8,6 @@ use relaybus::store::operate::{Change, Step};
 use relaybus::store::queues::{
     QueueClaim, QueueEntry, QueueId, QueueRead, QueueSearch, SEARCH_STEP,
 };
-use relaybus::store::subscriptions::SubscriptionChange;
 use relaybus::store::{
     ClaimRequest, Claimed, EventStore, HandlerSlots, RateLimit, Settled, Settlement, Turn,
     TurnRequest, Verdict,
@@ -116,7 +115,7 @@ pub async fn any_headers_give_the_queue_that_the_core_expects<F: StoreFactory>(f
     for draft in drafts("given") {
         assert_eq!(
             rig.change(
-                Change::Deliver(delivery("h", draft.envelope.id.as_str())),
+                Change::deliver(delivery("h", draft.envelope.id.as_str())),
                 at(0)
             )
             .await,
@@ -352,32 +351,29 @@ pub async fn the_end_of_a_backfill_keeps_rate_limits<F: StoreFactory>(f: &F) {
     let Some(rig) = scheduling(f).await else {
         return;
     };
-    if let Some(store) = rig.store().subscription_store() {
-        rig.append([event("e")], at(0)).await;
-        let mut worker = rig.worker(&["h"], at(0)).await;
-        let limit = RateLimit::new(handler("h"), "", at(3_600));
-        let lease = worker.claim_event("e", at(0)).await.lease;
-        let mut settlement = Settlement::new(lease, Verdict::Release);
-        settlement.rate_limit = Some(limit.clone());
-        worker.settle_many(&[settlement], at(0)).await;
-        for key in [None, Some("k")] {
-            rig.change(Change::Pause(pause("h", key)), at(1)).await;
-        }
-        for hits in [1, 0] {
-            let step: Step = step(Change::Discard(Vec::new()), at(2));
-            let end = SubscriptionChange::EndPause(target("h", None));
-            assert_eq!(store.apply_change(&step, &end).await.unwrap().count, hits);
-        }
-        assert_eq!(rig.admin().pauses().await.unwrap(), [pause("h", Some("k"))]);
-        assert_eq!(rig.admin().rate_limits().await.unwrap(), [limit]);
+    rig.append([event("e")], at(0)).await;
+    let mut worker = rig.worker(&["h"], at(0)).await;
+    let limit = RateLimit::new(handler("h"), "", at(3_600));
+    let lease = worker.claim_event("e", at(0)).await.lease;
+    let mut settlement = Settlement::new(lease, Verdict::Release);
+    settlement.rate_limit = Some(limit.clone());
+    worker.settle_many(&[settlement], at(0)).await;
+    for key in [None, Some("k")] {
+        rig.change(Change::Pause(pause("h", key)), at(1)).await;
     }
+    for hits in [1, 0] {
+        let end = Change::EndPause(target("h", None));
+        assert_eq!(rig.change(end, at(2)).await, hits);
+    }
+    assert_eq!(rig.admin().pauses().await.unwrap(), [pause("h", Some("k"))]);
+    assert_eq!(rig.admin().rate_limits().await.unwrap(), [limit]);
     rig.close().await;
 }
 
 /// A fresh store, if it has scheduling.
 async fn scheduling<F: StoreFactory>(f: &F) -> Option<Rig<'_, F>> {
-    let rig = Rig::operated(f).await?;
-    if rig.store().capabilities().scheduling {
+    let rig = Rig::open(f).await;
+    if rig.store().parts().backend.capabilities().scheduling {
         return Some(rig);
     }
     assert_eq!(rig.admin().rate_limits().await.unwrap(), []);

@@ -18,9 +18,7 @@ use crate::store_suite::kit::{Rig, at, buried, event};
 /// runs in numbered steps, one for each batch of rows. The store must ignore a step that is repeated, that is out of
 /// sequence, or that follows the action's last step.
 pub async fn a_step_is_made_and_recorded_once<F: StoreFactory>(f: &F) {
-    let Some(rig) = Rig::operated(f).await else {
-        return;
-    };
+    let rig = Rig::open(f).await;
     assert_eq!(rig.admin().records(None, 5).await.unwrap(), []);
     rig.settled("h", ["d1", "d2", "d3", "d4"].map(event), buried(), at(0))
         .await;
@@ -33,7 +31,7 @@ pub async fn a_step_is_made_and_recorded_once<F: StoreFactory>(f: &F) {
         let next = Step {
             steps_before,
             body,
-            change,
+            changes: vec![(change, at(1))],
             is_last,
             ..first.clone()
         };
@@ -68,15 +66,13 @@ pub async fn a_step_is_made_and_recorded_once<F: StoreFactory>(f: &F) {
 /// action, the store must apply it only once. If different actions target the same row, only one of them may change the
 /// row and count it as changed.
 pub async fn steps_at_once_change_each_row_once<F: StoreFactory>(f: &F) {
-    let Some(mut rig) = Rig::operated(f).await else {
-        return;
-    };
+    let mut rig = Rig::open(f).await;
     let stores = [rig.another().await, Arc::clone(rig.store())];
     let at_once = async |steps: Vec<Step>| {
         let calls = steps
             .iter()
             .zip(stores.iter().cycle())
-            .map(|(own, store)| store.operate().unwrap().step(own));
+            .map(|(own, store)| store.parts().admin.step(own));
         join_all(calls)
             .await
             .into_iter()
@@ -96,7 +92,7 @@ pub async fn steps_at_once_change_each_row_once<F: StoreFactory>(f: &F) {
         // Each names another row, so that a second change would be seen.
         let steps = rows.iter().map(|own| Step {
             steps_before,
-            change: discard(own),
+            changes: vec![(discard(own), at(1))],
             is_last: false,
             ..first.clone()
         });
@@ -122,9 +118,7 @@ pub async fn steps_at_once_change_each_row_once<F: StoreFactory>(f: &F) {
 /// affected rows and the audit log, or neither. The audit log then shows the correct row count after the call is
 /// retried.
 pub async fn a_dropped_step_may_be_repeated<F: StoreFactory>(f: &F) {
-    let Some(rig) = Rig::operated(f).await else {
-        return;
-    };
+    let rig = Rig::open(f).await;
     rig.settled(
         "h",
         (0..12).map(|n| event(&format!("d{n}"))),
@@ -147,19 +141,19 @@ pub async fn a_dropped_step_may_be_repeated<F: StoreFactory>(f: &F) {
 /// Checks that a store with the `reports_commits` capability wakes the workers when an admin action makes a delivery
 /// due. With any other store, polling must find the delivery.
 pub async fn a_step_wakes_workers<F: StoreFactory>(f: &F) {
-    let Some(rig) = Rig::operated(f).await else {
-        return;
-    };
+    let rig = Rig::open(f).await;
     rig.append([event("e1").due(at(900))], at(0)).await;
     let signal = Arc::new(Notify::new());
     let ring = Arc::clone(&signal);
     let guard = rig
         .store()
+        .parts()
+        .outbox
         .watch(Arc::new(move || ring.notify_one()))
         .await
         .unwrap();
     rig.change(run_now(&rig.seen("h", "e1").await), at(1)).await;
-    if rig.store().capabilities().reports_commits {
+    if rig.store().parts().backend.capabilities().reports_commits {
         let woken = tokio::time::timeout(Duration::from_secs(20), signal.notified()).await;
         assert!(woken.is_ok(), "no wake-up");
     }
@@ -174,9 +168,7 @@ pub async fn a_step_wakes_workers<F: StoreFactory>(f: &F) {
 /// Checks how the store keeps the monitoring reports that workers write. The combination of a report's kind, time and
 /// name must be its unique key. A query for a time range must include its start and exclude its end.
 pub async fn reports_are_kept_by_kind_time_and_name<F: StoreFactory>(f: &F) {
-    let Some(rig) = Rig::operated(f).await else {
-        return;
-    };
+    let rig = Rig::open(f).await;
     let (admin, ever) = (rig.admin(), || Timestamp::EPOCH..Timestamp::MAX);
     let (minute, hour) = (ReportKind::Minute, ReportKind::Hour);
     let time = |micros| at(0).after(Duration::from_micros(micros));

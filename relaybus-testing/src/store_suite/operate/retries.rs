@@ -12,9 +12,7 @@ use crate::store_suite::kit::{Rig, again, at, buried, event, handler, ids};
 /// Checks that `count_retries` counts only the handler's pending deliveries that have failed and are due after the
 /// given time.
 pub async fn only_later_retries_are_counted<F: StoreFactory>(f: &F) {
-    let Some(rig) = Rig::operated(f).await else {
-        return;
-    };
+    let rig = Rig::open(f).await;
     rig.settled("h", [event("dead")], buried(), at(0)).await;
     rig.settled("i", [event("other")], again(at(900)), at(0))
         .await;
@@ -47,12 +45,9 @@ pub async fn only_later_retries_are_counted<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
-/// Checks that `step_each` applies each change at its own time, postpones nothing, ignores the step's own change and is
-/// applied only once. A store may instead keep the default implementation, which rejects the call.
+/// Checks that a step applies each of its changes at its own time, postpones nothing and is applied only once.
 pub async fn one_step_changes_many_retries<F: StoreFactory>(f: &F) {
-    let Some(rig) = Rig::operated(f).await else {
-        return;
-    };
+    let rig = Rig::open(f).await;
     let drafts = [
         event("a"),
         event("b").key("b"),
@@ -70,23 +65,18 @@ pub async fn one_step_changes_many_retries<F: StoreFactory>(f: &F) {
         (give_up(&rig.seen("h", "d").await), at(3)),
         (give_up(&outdated), at(3)),
     ];
-    let mut step: Step = step(Change::Pause(pause("h", None)), at(1));
-    step.is_last = false;
-    let record: Record = match rig.admin().step_each(&step, &changes).await {
-        Err(Error::Configuration { .. }) => return rig.close().await,
-        record => record.unwrap(),
-    };
+    let mut step: Step = step(Change::Discard(Vec::new()), at(1));
+    (step.changes, step.is_last) = (changes.to_vec(), false);
+    let record: Record = rig.admin().step(&step).await.unwrap();
     assert_eq!(
         (record.count, record.steps, record.is_finished),
         (3, 1, false)
     );
-    let repeated = [(give_up(&rig.seen("h", "e").await), at(3))];
-    assert_eq!(
-        rig.admin().step_each(&step, &repeated).await.unwrap(),
-        record
-    );
+    step.changes = vec![(give_up(&rig.seen("h", "e").await), at(3))];
+    assert_eq!(rig.admin().step(&step).await.unwrap(), record);
     (step.steps_before, step.is_last) = (1, true);
-    let last: Record = rig.admin().step_each(&step, &[]).await.unwrap();
+    step.changes.clear();
+    let last: Record = rig.admin().step(&step).await.unwrap();
     assert_eq!((last.count, last.steps, last.is_finished), (3, 2, true));
 
     for (id, due) in [("a", 2), ("b", 20), ("c", 900), ("e", 900)] {

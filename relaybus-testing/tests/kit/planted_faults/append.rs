@@ -17,13 +17,13 @@ impl Mutant {
             let mut outcomes = Vec::new();
             for event in &batch.events {
                 let one = AppendBatch::new(vec![event.clone()], batch.now);
-                outcomes.extend(self.inner.append_alone(&one).await?.outcomes);
+                outcomes.extend(self.inner.parts().outbox.append_alone(&one).await?.outcomes);
                 tokio::task::yield_now().await;
             }
             return Ok(Appended { outcomes });
         }
         let spoiled = self.spoiled(batch);
-        let mut appended = self.inner.append_alone(&spoiled).await?;
+        let mut appended = self.inner.parts().outbox.append_alone(&spoiled).await?;
         if self.is(Fault::RevivesTheDead) {
             let of_event = |event: &NewEvent| -> Vec<DeliveryId> {
                 let id = &event.envelope.id;
@@ -34,7 +34,7 @@ impl Mutant {
                     .collect()
             };
             let all: Vec<DeliveryId> = batch.events.iter().flat_map(of_event).collect();
-            self.inner.requeue(&all, batch.now).await?;
+            self.inner.parts().requeue(&all, batch.now).await?;
         }
         for event in &batch.events[appended.outcomes.len()..] {
             appended.outcomes.push(AppendOutcome::Stored {

@@ -33,7 +33,7 @@ faults! {
     AlwaysChargesBurials ChargesPostponements
     ForgetsTheHandled RequeuesAnything SkipsBetweenPages ListsBackwards HidesUnknownHandlers CountsTheHeldAsPending PurgesWithoutEnd
     PurgesTheYoung PurgesTheDeadUnasked KeepsTheDead HasNoHistory
-    CannotBeOperated CountsTheDelayedAsWaiting RequeuesByTimeOfDeath RequeuesAtOnce TakesAllForFailing
+    CountsTheDelayedAsWaiting RequeuesByTimeOfDeath RequeuesAtOnce TakesAllForFailing
     TakesAnyCursor LocatesOnlyTheUnmoved KeepsFewFailures GivesTheTurnToTheEarliest CountsWithoutEnd HasWildcards
     ChangesBeforeItRecords RepeatsSteps ReplacesEveryReport DeletesTheEndOfARange OverrulesWorkers
     GivesUpWithoutAWord PausesWholeHandlers ResumesWholeHandlers CutsPausedKeys HandsOverWithoutEnd EndsNoSession HidesPauses

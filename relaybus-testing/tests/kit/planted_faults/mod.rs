@@ -234,8 +234,6 @@ planted_faults! {
     catches_a_store_that_has_no_history:
         HasNoHistory => history::completed_deliveries_are_listed_with_a_history;
 
-    catches_a_store_that_has_no_admin_operations:
-        CannotBeOperated => operate::queues_count_what_waits_is_later_and_is_dead;
     catches_a_store_that_counts_delayed_deliveries_as_due:
         CountsTheDelayedAsWaiting => operate::queues_count_what_waits_is_later_and_is_dead;
     catches_a_store_that_requeues_in_dead_lettering_order:

@@ -3,11 +3,14 @@
 use std::ops::Range;
 use std::time::Duration;
 
-use relaybus::store::EventStore;
 use relaybus::store::operate::{
     AdminStore, Answer, Chain, Change, Count, Counting, DeadGroup, DeadRange, Delivery,
     EventSearch, Existing, Listing, Located, Page, Pause, Queue, Record, Report, ReportKind,
     Session, Step, StoredEvent,
+};
+use relaybus::store::{
+    DeliveryId, DeliveryPage, DeliveryQuery, EventPage, EventQuery, EventStore, HandlerBacklog,
+    Requeued, Statistics,
 };
 use relaybus::{Result, clock::Timestamp, event::EventId, event::OrderingKey, registry::HandlerId};
 
@@ -16,19 +19,96 @@ use super::store::Mutant;
 
 impl AdminStore for Mutant {
     fn description(&self) -> String {
-        self.inner.description()
+        self.inner.parts().admin.description()
     }
 
     fn lists_newest_first(&self) -> bool {
-        self.inner.lists_newest_first()
+        self.inner.parts().admin.lists_newest_first()
     }
 
     fn count_completed(&self) -> Answer<'_, u64> {
-        self.inner.count_completed()
+        if self.is(Fault::HasNoHistory) {
+            return Box::pin(async { Ok(0) });
+        }
+        self.inner.parts().admin.count_completed()
+    }
+
+    fn list_deliveries<'a>(
+        &'a self,
+        query: &'a DeliveryQuery,
+        now: Timestamp,
+    ) -> Answer<'a, DeliveryPage> {
+        Box::pin(async move {
+            let mut page = self.inner.parts().admin.list_deliveries(query, now).await?;
+            if self.is(Fault::ListsBackwards) {
+                page.deliveries.reverse();
+            }
+            if let (Fault::SkipsBetweenPages, Some(next)) = (self.fault, &mut page.next) {
+                next.handler = HandlerId::stored("\u{10ffff}".to_owned());
+            }
+            Ok(page)
+        })
+    }
+
+    fn list_events<'a>(&'a self, query: &'a EventQuery) -> Answer<'a, EventPage> {
+        Box::pin(async move {
+            let mut page = self.inner.parts().admin.list_events(query).await?;
+            if self.is(Fault::ForgetsTheHandled) {
+                let backlog = self
+                    .inner
+                    .parts()
+                    .admin
+                    .list_deliveries(&DeliveryQuery::all(), Timestamp::MAX)
+                    .await?;
+                page.events.retain(|event| {
+                    backlog
+                        .deliveries
+                        .iter()
+                        .any(|delivery| *delivery.id.event_id() == event.id)
+                });
+            }
+            Ok(page)
+        })
+    }
+
+    fn requeue<'a>(&'a self, ids: &'a [DeliveryId], now: Timestamp) -> Answer<'a, Vec<Requeued>> {
+        Box::pin(async move {
+            let mut answers = self.inner.parts().admin.requeue(ids, now).await?;
+            if self.is(Fault::RequeuesAnything) {
+                answers.fill(Requeued::Requeued);
+            }
+            Ok(answers)
+        })
+    }
+
+    fn statistics(&self, now: Timestamp) -> Answer<'_, Statistics> {
+        Box::pin(async move {
+            let mut statistics = self.inner.parts().admin.statistics(now).await?;
+            if self.is(Fault::CountsTheHeldAsPending) {
+                statistics.pending += std::mem::take(&mut statistics.processing);
+            }
+            Ok(statistics)
+        })
+    }
+
+    fn backlog(&self) -> Answer<'_, Vec<HandlerBacklog>> {
+        Box::pin(async move {
+            let mut backlog = self.inner.parts().admin.backlog().await?;
+            if self.is(Fault::HidesUnknownHandlers) {
+                let sessions = self.sessions.lock().await;
+                backlog.retain(|of| {
+                    sessions
+                        .living
+                        .values()
+                        .any(|session| session.request.handlers.contains(&of.handler))
+                });
+            }
+            Ok(backlog)
+        })
     }
 
     fn queues(&self, counting: Counting, now: Timestamp) -> Answer<'_, Vec<Queue>> {
-        self.inner.queues(
+        self.inner.parts().admin.queues(
             counting,
             self.unless(Fault::CountsTheDelayedAsWaiting, now, Timestamp::MAX),
         )
@@ -46,9 +126,9 @@ impl AdminStore for Mutant {
             (_, listing) => listing,
         };
         Box::pin(async move {
-            match self.inner.page(&listing, after, limit).await {
+            match self.inner.parts().admin.page(&listing, after, limit).await {
                 Err(_) if self.is(Fault::TakesAnyCursor) => {
-                    self.inner.page(&listing, None, limit).await
+                    self.inner.parts().admin.page(&listing, None, limit).await
                 }
                 answer => answer,
             }
@@ -61,7 +141,7 @@ impl AdminStore for Mutant {
         after: Option<&'a str>,
         limit: usize,
     ) -> Answer<'a, Page<Delivery>> {
-        self.inner.parked(
+        self.inner.parts().admin.parked(
             handler,
             after,
             self.unless(Fault::HidesParkedKeys, limit, 0),
@@ -69,12 +149,12 @@ impl AdminStore for Mutant {
     }
 
     fn rate_limits(&self) -> Answer<'_, Vec<relaybus::store::RateLimit>> {
-        self.inner.rate_limits()
+        self.inner.parts().admin.rate_limits()
     }
 
     fn locate<'a>(&'a self, event: &'a EventId) -> Answer<'a, Option<Located>> {
         Box::pin(async move {
-            let mut located = self.inner.locate(event).await?;
+            let mut located = self.inner.parts().admin.locate(event).await?;
             if let Some(Located { deliveries, .. }) = &mut located {
                 match self.fault {
                     Fault::LocatesOnlyTheUnmoved => {
@@ -97,7 +177,14 @@ impl AdminStore for Mutant {
                 (self.fault, &mut chain, &delivery.key)
             {
                 let listing = Listing::Key(delivery.id.handler().clone(), key.clone());
-                chain.first = self.inner.page(&listing, None, 1).await?.items.remove(0);
+                chain.first = self
+                    .inner
+                    .parts()
+                    .admin
+                    .page(&listing, None, 1)
+                    .await?
+                    .items
+                    .remove(0);
             }
             Ok(chain)
         })
@@ -109,7 +196,7 @@ impl AdminStore for Mutant {
         counted: u64,
         limit: usize,
     ) -> Answer<'a, Vec<DeadGroup>> {
-        self.inner.dead_groups(
+        self.inner.parts().admin.dead_groups(
             handler,
             self.unless(Fault::CountsWithoutEnd, counted, u64::MAX),
             limit,
@@ -117,7 +204,7 @@ impl AdminStore for Mutant {
     }
 
     fn count_dead<'a>(&'a self, range: &'a DeadRange, counting: Counting) -> Answer<'a, Count> {
-        self.inner.count_dead(range, counting)
+        self.inner.parts().admin.count_dead(range, counting)
     }
 
     fn events<'a>(
@@ -128,54 +215,43 @@ impl AdminStore for Mutant {
         if let (Fault::HasWildcards, EventSearch::Prefix(prefix)) = (self.fault, &mut search) {
             *prefix = prefix.trim_end_matches('%');
         }
-        self.inner.events(search, limit)
+        self.inner.parts().admin.events(search, limit)
     }
 
     fn sessions(&self, now: Timestamp, steady: Timestamp) -> Answer<'_, Vec<Session>> {
-        self.inner.sessions(now, steady)
+        self.inner.parts().admin.sessions(now, steady)
     }
 
     fn pauses(&self) -> Answer<'_, Vec<Pause>> {
         if self.is(Fault::HidesPauses) {
             return Box::pin(async { Ok(Vec::new()) });
         }
-        self.inner.pauses()
+        self.inner.parts().admin.pauses()
     }
 
     fn step<'a>(&'a self, step: &'a Step) -> Answer<'a, Record> {
         Box::pin(async move {
             let mut step = step.clone();
-            self.spoil_change(&mut step.change, step.now).await?;
-            if let (Fault::ChangesBeforeItRecords, Change::Requeue(dead)) =
-                (self.fault, &step.change)
+            for (change, at) in &mut step.changes {
+                self.spoil_change(change, step.now).await?;
+                *at = self.unless(Fault::RunsRetriesAtOnce, *at, step.now);
+            }
+            if let (Fault::ChangesBeforeItRecords, [(Change::Requeue(dead), _)]) =
+                (self.fault, &step.changes[..])
             {
                 self.inner
+                    .parts()
                     .requeue(&[dead[0].0.id.clone()], step.now)
                     .await?;
             }
-            let record = self.inner.step(&step).await?;
+            let record = self.inner.parts().admin.step(&step).await?;
             if self.is(Fault::RepeatsSteps) {
                 step.plan = format!("{:032x}", fastrand::u128(..));
                 step.steps_before = 0;
-                self.inner.step(&step).await?;
+                self.inner.parts().admin.step(&step).await?;
             }
             Ok(record)
         })
-    }
-
-    fn step_each<'a>(
-        &'a self,
-        step: &'a Step,
-        changes: &'a [(Change, Timestamp)],
-    ) -> Answer<'a, Record> {
-        let timed = |(change, at): &(Change, Timestamp)| {
-            (
-                change.clone(),
-                self.unless(Fault::RunsRetriesAtOnce, *at, step.now),
-            )
-        };
-        let changes: Vec<(Change, Timestamp)> = changes.iter().map(timed).collect();
-        Box::pin(async move { self.inner.step_each(step, &changes).await })
     }
 
     fn count_retries<'a>(
@@ -185,15 +261,18 @@ impl AdminStore for Mutant {
         counting: Counting,
     ) -> Answer<'a, Count> {
         let after: Timestamp = self.unless(Fault::CountsDueRetries, after, Timestamp::EPOCH);
-        self.inner.count_retries(handler, after, counting)
+        self.inner
+            .parts()
+            .admin
+            .count_retries(handler, after, counting)
     }
 
     fn records(&self, before: Option<u64>, limit: usize) -> Answer<'_, Vec<Record>> {
-        self.inner.records(before, limit)
+        self.inner.parts().admin.records(before, limit)
     }
 
     fn put_reports<'a>(&'a self, reports: &'a [Report], existing: Existing) -> Answer<'a, ()> {
-        self.inner.put_reports(
+        self.inner.parts().admin.put_reports(
             reports,
             self.unless(Fault::ReplacesEveryReport, existing, Existing::Replace),
         )
@@ -205,7 +284,7 @@ impl AdminStore for Mutant {
         range: Range<Timestamp>,
         limit: usize,
     ) -> Answer<'_, Vec<Report>> {
-        self.inner.reports(kind, range, limit)
+        self.inner.parts().admin.reports(kind, range, limit)
     }
 
     fn delete_reports<'a>(
@@ -219,7 +298,10 @@ impl AdminStore for Mutant {
             range.end,
             range.end.after(Duration::from_micros(1)),
         );
-        self.inner.delete_reports(kind, range.start..end, name)
+        self.inner
+            .parts()
+            .admin
+            .delete_reports(kind, range.start..end, name)
     }
 }
 
@@ -234,7 +316,13 @@ impl Mutant {
                 dead.iter_mut().for_each(|(_, due_at)| *due_at = now)
             }
             (Fault::OverrulesWorkers, Change::GiveUp(seen, _) | Change::RunNow(seen)) => {
-                let located = self.inner.locate(seen.id.event_id()).await?.unwrap();
+                let located = self
+                    .inner
+                    .parts()
+                    .admin
+                    .locate(seen.id.event_id())
+                    .await?
+                    .unwrap();
                 seen.claims = located.deliveries[0].claims;
             }
             (Fault::GivesUpWithoutAWord, Change::GiveUp(_, error)) => error.clear(),

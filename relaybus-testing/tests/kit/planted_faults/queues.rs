@@ -55,6 +55,8 @@ impl Mutant {
             // dead-letter them first.
             for delivery in self
                 .inner
+                .parts()
+                .admin
                 .locate(id)
                 .await?
                 .into_iter()
@@ -64,13 +66,13 @@ impl Mutant {
                     plan: format!("{} {}", delivery.id, delivery.claims),
                     steps_before: 0,
                     body: String::new(),
-                    change: Change::GiveUp(Box::new(delivery), failure()),
+                    changes: vec![(Change::GiveUp(Box::new(delivery), failure()), at(1))],
                     is_last: true,
                     now: at(1),
                 };
-                self.inner.step(&step).await?;
+                self.inner.parts().admin.step(&step).await?;
             }
         }
-        self.inner.erase_payloads(request).await
+        self.inner.parts().retention.erase_payloads(request).await
     }
 }

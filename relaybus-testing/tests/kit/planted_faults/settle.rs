@@ -42,12 +42,9 @@ impl Mutant {
         self.spoil_rate_limit(&mut settlement, now);
         if self.is(Fault::DeletesTheBuried) && matches!(settlement.verdict, Verdict::Bury { .. }) {
             let completed = [Completed::new(settlement.lease, RunPart::Last)];
-            let turn = self
+            let turn = session
                 .inner
-                .turn(
-                    &mut session.inner,
-                    &TurnRequest::new(now).completing(&completed),
-                )
+                .turn(&TurnRequest::new(now).completing(&completed))
                 .await?;
             return Ok(turn.completed[0]);
         }
@@ -56,10 +53,7 @@ impl Mutant {
                 .overcharged
                 .extend(settlement.rest.iter().map(Lease::delivery_id));
         }
-        Ok(self
-            .inner
-            .settle(&mut session.inner, &[settlement], now)
-            .await?[0])
+        Ok(session.inner.settle(&[settlement], now).await?[0])
     }
 
     fn spoiled_settlement(&self, settlement: &Settlement, now: Timestamp) -> Settlement {
@@ -113,13 +107,11 @@ impl Mutant {
                         .iter()
                         .map(|claimed| claimed.lease.clone())
                         .collect();
-                    self.inner
-                        .settle(&mut session.inner, &[settlement], now)
-                        .await?;
+                    session.inner.settle(&[settlement], now).await?;
                 }
             }
             _ => {}
         }
-        self.inner.close_session(session.inner, now).await
+        session.inner.close(now).await
     }
 }

@@ -2,17 +2,18 @@
 
 use std::any::{Any, TypeId};
 use std::collections::{HashMap, HashSet};
-use std::sync::Mutex;
+use std::sync::{Arc, Mutex};
 
+use relaybus::event::EventId;
 use relaybus::memory::{MemoryStore, MemoryTransaction};
-use relaybus::store::operate::AdminStore;
-use relaybus::store::timers::{StoredTimer, TimerFound, TimerWrite};
+use relaybus::store::operate::{AdminStore, Answer, Page};
+use relaybus::store::timers::{StoredTimer, TimerFound, TimerQuery, TimerWrite};
 use relaybus::store::{
     AfterCrash, AppendBatch, Appended, CommitError, Completed, DeliveryId, DeliveryPage,
     DeliveryQuery, EraseRequest, EventPage, EventQuery, Family, HandleOf, HandlerBacklog, Lease,
-    LeaseState, PurgeRequest, Purged, Requeued, Run, SessionRequest, Settled, Settlement,
-    Statistics, StoreTransaction, TransactionOptions, Turn, TurnRequest, WakeUp, WatchGuard,
-    forward_store,
+    LeaseState, Outbox, Parts, PurgeRequest, Purged, Requeued, RetentionStore, Run, SessionRequest,
+    Settled, Settlement, Statistics, StoreSession, StoreTransaction, TransactionOptions, Turn,
+    TurnRequest, WakeUp, WatchGuard,
 };
 use relaybus::{
     Result, clock::Timestamp, event::OrderingKey, registry::HandlerId, store::EventStore,
@@ -23,13 +24,20 @@ use crate::erased::Erased;
 
 /// The factory of stores with this fault.
 pub(crate) fn mutants(fault: Fault) -> Erased {
-    let factory = Erased::new(move || Mutant {
-        fault,
-        inner: MemoryStore::new()
+    let factory = Erased::new(move || {
+        let inner = MemoryStore::new()
             .completion_history(fault == Fault::HasNoHistory)
-            .timers(true),
-        notes: Mutex::default(),
-        sessions: tokio::sync::Mutex::default(),
+            .timers(true);
+        let mut parts: Parts = inner.parts().clone();
+        let mutant = Mutant {
+            fault,
+            inner,
+            notes: Arc::default(),
+            sessions: Arc::default(),
+        };
+        let shared = Arc::new(mutant.clone());
+        (parts.outbox, parts.retention, parts.admin) = (shared.clone(), shared.clone(), shared);
+        MutantStore { mutant, parts }
     });
     factory.with_early_rollback(|transaction| {
         let transaction = transaction.downcast_mut::<MutantTransaction>().unwrap();
@@ -38,11 +46,26 @@ pub(crate) fn mutants(fault: Fault) -> Erased {
 }
 
 /// An in-memory store with a fault.
+struct MutantStore {
+    mutant: Mutant,
+    parts: Parts,
+}
+
+impl std::ops::Deref for MutantStore {
+    type Target = Mutant;
+
+    fn deref(&self) -> &Mutant {
+        &self.mutant
+    }
+}
+
+/// The parts of a [`MutantStore`] that have faults.
+#[derive(Clone)]
 pub(crate) struct Mutant {
     pub(crate) fault: Fault,
     pub(crate) inner: MemoryStore,
-    pub(crate) notes: Mutex<Notes>,
-    pub(crate) sessions: tokio::sync::Mutex<Sessions>,
+    pub(crate) notes: Arc<Mutex<Notes>>,
+    pub(crate) sessions: Arc<tokio::sync::Mutex<Sessions>>,
 }
 
 /// State that the faults keep between calls.
@@ -70,14 +93,14 @@ pub(crate) struct Sessions {
 
 /// A session that was not taken over.
 pub(crate) struct Living {
-    pub(crate) inner: <MemoryStore as EventStore>::Session,
+    pub(crate) inner: Box<dyn StoreSession>,
     pub(crate) request: SessionRequest,
     pub(crate) expires_at: Timestamp,
     pub(crate) held: Vec<Run>,
 }
 
 /// A session handle, which holds the session's key in `Sessions::living`.
-pub(crate) struct MutantSession(pub(crate) usize);
+struct MutantSession(Mutant, usize);
 
 /// A transaction of a [`Mutant`].
 pub(crate) struct MutantTransaction {
@@ -127,10 +150,13 @@ impl Mutant {
     }
 }
 
-impl EventStore for Mutant {
+impl EventStore for MutantStore {
     type Family = Memory;
     type Transaction = MutantTransaction;
-    type Session = MutantSession;
+
+    fn parts(&self) -> &Parts {
+        &self.parts
+    }
 
     async fn begin(&self, options: &TransactionOptions) -> Result<MutantTransaction> {
         let options = if self.is(Fault::IgnoresIsolation) {
@@ -151,13 +177,9 @@ impl EventStore for Mutant {
         batch: &AppendBatch,
     ) -> Result<Appended> {
         if self.is(Fault::StoresOutsideTheTransaction) {
-            return self.inner.append_alone(batch).await;
+            return self.inner.parts().outbox.append_alone(batch).await;
         }
         self.inner.append(handle, &self.spoiled(batch)).await
-    }
-
-    async fn append_alone(&self, batch: &AppendBatch) -> Result<Appended> {
-        self.append_spoiled(batch).await
     }
 
     async fn put_timer<'c>(
@@ -196,44 +218,6 @@ impl EventStore for Mutant {
         self.inner.take_timers(handle, names, now).await
     }
 
-    async fn open_session(&self, request: &SessionRequest) -> Result<MutantSession> {
-        let mut sessions = self.sessions.lock().await;
-        let mut request = request.clone();
-        if self.is(Fault::RunsPoisonAtOnce) {
-            request.after_crash = AfterCrash::default();
-        }
-        if self.is(Fault::ReleasesParkedKeys) {
-            request.parking.clear();
-        }
-        let inner = self.inner.open_session(&request).await?;
-        let expires_at = request.now.after(request.lease);
-        sessions.opened += 1;
-        let number = sessions.opened;
-        sessions.living.insert(
-            number,
-            Living {
-                inner,
-                request,
-                expires_at,
-                held: Vec::new(),
-            },
-        );
-        Ok(MutantSession(number))
-    }
-
-    async fn turn(&self, session: &mut MutantSession, request: &TurnRequest<'_>) -> Result<Turn> {
-        self.turn_spoiled(session.0, request).await
-    }
-
-    async fn settle(
-        &self,
-        session: &mut MutantSession,
-        settlements: &[Settlement],
-        now: Timestamp,
-    ) -> Result<Vec<Settled>> {
-        self.settle_spoiled(session.0, settlements, now).await
-    }
-
     async fn complete_in(
         &self,
         transaction: &mut MutantTransaction,
@@ -260,113 +244,107 @@ impl EventStore for Mutant {
             }
         }
     }
+}
 
-    async fn inspect(&self, lease: &Lease) -> Result<LeaseState> {
-        if self.is(Fault::SaysHeld) {
-            return Ok(LeaseState::Held);
-        }
-        self.inner.inspect(&self.inward(lease)).await
+impl Outbox for Mutant {
+    fn append_alone<'a>(&'a self, batch: &'a AppendBatch) -> Answer<'a, Appended> {
+        Box::pin(self.append_spoiled(batch))
     }
 
-    async fn close_session(&self, session: MutantSession, now: Timestamp) -> Result<()> {
-        self.close_spoiled(session.0, now).await
-    }
-
-    async fn list_deliveries(&self, query: &DeliveryQuery, now: Timestamp) -> Result<DeliveryPage> {
-        let mut page = self.inner.list_deliveries(query, now).await?;
-        if self.is(Fault::ListsBackwards) {
-            page.deliveries.reverse();
-        }
-        if let (Fault::SkipsBetweenPages, Some(next)) = (self.fault, &mut page.next) {
-            next.handler = HandlerId::stored("\u{10ffff}".to_owned());
-        }
-        Ok(page)
-    }
-
-    async fn list_events(&self, query: &EventQuery) -> Result<EventPage> {
-        let mut page = self.inner.list_events(query).await?;
-        if self.is(Fault::ForgetsTheHandled) {
-            let backlog = self
-                .inner
-                .list_deliveries(&DeliveryQuery::all(), Timestamp::MAX)
-                .await?;
-            page.events.retain(|event| {
-                backlog
-                    .deliveries
-                    .iter()
-                    .any(|delivery| *delivery.id.event_id() == event.id)
-            });
-        }
-        Ok(page)
-    }
-
-    async fn requeue(&self, ids: &[DeliveryId], now: Timestamp) -> Result<Vec<Requeued>> {
-        let mut answers = self.inner.requeue(ids, now).await?;
-        if self.is(Fault::RequeuesAnything) {
-            answers.fill(Requeued::Requeued);
-        }
-        Ok(answers)
-    }
-
-    async fn statistics(&self, now: Timestamp) -> Result<Statistics> {
-        let mut statistics = self.inner.statistics(now).await?;
-        if self.is(Fault::CountsTheHeldAsPending) {
-            statistics.pending += std::mem::take(&mut statistics.processing);
-        }
-        if self.is(Fault::HasNoHistory) {
-            statistics.completed = Some(0);
-        }
-        Ok(statistics)
-    }
-
-    async fn backlog(&self) -> Result<Vec<HandlerBacklog>> {
-        let mut backlog = self.inner.backlog().await?;
-        if self.is(Fault::HidesUnknownHandlers) {
-            let sessions = self.sessions.lock().await;
-            backlog.retain(|of| {
-                sessions
-                    .living
-                    .values()
-                    .any(|session| session.request.handlers.contains(&of.handler))
-            });
-        }
-        Ok(backlog)
-    }
-
-    async fn purge(&self, request: &PurgeRequest) -> Result<Purged> {
-        let mut request = *request;
-        match self.fault {
-            Fault::PurgesWithoutEnd => request.limit = usize::MAX,
-            Fault::PurgesTheYoung => {
-                request.completed_before = request.completed_before.and(Some(Timestamp::MAX))
+    fn open_session<'a>(
+        &'a self,
+        request: &'a SessionRequest,
+    ) -> Answer<'a, Box<dyn StoreSession>> {
+        Box::pin(async move {
+            let mut sessions = self.sessions.lock().await;
+            let mut request = request.clone();
+            if self.is(Fault::RunsPoisonAtOnce) {
+                request.after_crash = AfterCrash::default();
             }
-            Fault::PurgesTheDeadUnasked => request.dead_before = request.completed_before,
-            Fault::KeepsTheDead => request.dead_before = None,
-            _ => {}
-        }
-        self.inner.purge(&request).await
+            if self.is(Fault::ReleasesParkedKeys) {
+                request.parking.clear();
+            }
+            let inner = self.inner.parts().outbox.open_session(&request).await?;
+            let expires_at = request.now.after(request.lease);
+            sessions.opened += 1;
+            let number = sessions.opened;
+            sessions.living.insert(
+                number,
+                Living {
+                    inner,
+                    request,
+                    expires_at,
+                    held: Vec::new(),
+                },
+            );
+            Ok(Box::new(MutantSession(self.clone(), number)) as Box<dyn StoreSession>)
+        })
     }
 
-    async fn erase_payloads(&self, request: &EraseRequest<'_>) -> Result<u64> {
-        self.erase_spoiled(request).await
+    fn inspect<'a>(&'a self, lease: &'a Lease) -> Answer<'a, LeaseState> {
+        Box::pin(async move {
+            if self.is(Fault::SaysHeld) {
+                return Ok(LeaseState::Held);
+            }
+            self.inner.parts().outbox.inspect(&self.inward(lease)).await
+        })
     }
 
-    async fn watch(&self, wake: WakeUp) -> Result<Option<WatchGuard>> {
-        if self.is(Fault::WakesTwice) {
-            let twice = move || [(), ()].into_iter().for_each(|()| wake());
-            return self.inner.watch(std::sync::Arc::new(twice)).await;
-        }
-        self.inner.watch(wake).await
+    fn watch(&self, wake: WakeUp) -> Answer<'_, Option<WatchGuard>> {
+        Box::pin(async move {
+            if self.is(Fault::WakesTwice) {
+                let twice = move || [(), ()].into_iter().for_each(|()| wake());
+                return self.inner.parts().outbox.watch(Arc::new(twice)).await;
+            }
+            self.inner.parts().outbox.watch(wake).await
+        })
     }
 
-    fn operate(&self) -> Option<&dyn AdminStore> {
-        (!self.is(Fault::CannotBeOperated)).then_some(self)
+    fn list_timers<'a>(&'a self, query: &'a TimerQuery) -> Answer<'a, Vec<StoredTimer>> {
+        self.inner.parts().outbox.list_timers(query)
+    }
+}
+
+impl StoreSession for MutantSession {
+    fn turn<'a>(&'a mut self, request: &'a TurnRequest<'a>) -> Answer<'a, Turn> {
+        Box::pin(self.0.turn_spoiled(self.1, request))
     }
 
-    forward_store!(
-        inner,
-        except begin, append, append_alone, open_session, turn, settle, complete_in, inspect,
-        close_session, list_deliveries, list_events, requeue, statistics, backlog, purge, watch,
-        operate, erase_payloads, put_timer, take_timers
-    );
+    fn settle<'a>(
+        &'a mut self,
+        settlements: &'a [Settlement],
+        now: Timestamp,
+    ) -> Answer<'a, Vec<Settled>> {
+        Box::pin(self.0.settle_spoiled(self.1, settlements, now))
+    }
+
+    fn close(self: Box<Self>, now: Timestamp) -> Answer<'static, ()> {
+        Box::pin(async move { self.0.close_spoiled(self.1, now).await })
+    }
+}
+
+impl RetentionStore for Mutant {
+    fn purge<'a>(&'a self, request: &'a PurgeRequest) -> Answer<'a, Purged> {
+        Box::pin(async move {
+            let mut request = *request;
+            match self.fault {
+                Fault::PurgesWithoutEnd => request.limit = usize::MAX,
+                Fault::PurgesTheYoung => {
+                    request.completed_before = request.completed_before.and(Some(Timestamp::MAX))
+                }
+                Fault::PurgesTheDeadUnasked => request.dead_before = request.completed_before,
+                Fault::KeepsTheDead => request.dead_before = None,
+                _ => {}
+            }
+            self.inner.parts().retention.purge(&request).await
+        })
+    }
+
+    fn erase_payloads<'a>(&'a self, request: &'a EraseRequest<'a>) -> Answer<'a, u64> {
+        Box::pin(self.erase_spoiled(request))
+    }
+
+    fn unerased_events<'a>(&'a self, after: Option<&'a str>) -> Answer<'a, Page<EventId>> {
+        self.inner.parts().retention.unerased_events(after)
+    }
 }

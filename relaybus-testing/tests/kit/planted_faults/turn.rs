@@ -30,7 +30,12 @@ impl Mutant {
             .collect();
         if self.is(Fault::RevivesLostSessions) && !self.lives(&mut sessions, number).await {
             let lost = sessions.living.get_mut(&number).ok_or(Error::SessionLost)?;
-            lost.inner = self.inner.open_session(&lost.request).await?;
+            lost.inner = self
+                .inner
+                .parts()
+                .outbox
+                .open_session(&lost.request)
+                .await?;
         }
         let session = sessions.living.get_mut(&number).ok_or(Error::SessionLost)?;
         let completed: Vec<Completed> = self.completions(request.completed);
@@ -58,7 +63,7 @@ impl Mutant {
         let completed_before = request.completed;
         request.completed = &completed;
         request.claim = claim;
-        let mut turn = self.inner.turn(&mut session.inner, &request).await?;
+        let mut turn = session.inner.turn(&request).await?;
         turn.taken_over += taken_over;
         self.spoil_searches(&mut turn);
         self.spoil_answers(&mut turn, completed_before);
@@ -78,9 +83,9 @@ impl Mutant {
     /// Whether the session still exists in the inner store.
     async fn lives(&self, sessions: &mut Sessions, number: usize) -> bool {
         match sessions.living.get_mut(&number) {
-            Some(session) => self
+            Some(session) => session
                 .inner
-                .turn(&mut session.inner, &TurnRequest::new(Timestamp::EPOCH))
+                .turn(&TurnRequest::new(Timestamp::EPOCH))
                 .await
                 .is_ok(),
             None => false,
@@ -130,7 +135,7 @@ impl Mutant {
             .collect();
         for victim in &victims {
             if let Some(victim) = sessions.living.remove(victim) {
-                self.inner.close_session(victim.inner, now).await?;
+                victim.inner.close(now).await?;
             }
         }
         Ok(victims.len())
@@ -160,7 +165,7 @@ impl Mutant {
         match self.fault {
             Fault::IgnoresSlots => slots.iter_mut().for_each(|slot| slot.limit = usize::MAX),
             Fault::ClaimsForEveryHandler => {
-                for of in self.inner.backlog().await? {
+                for of in self.inner.parts().admin.backlog().await? {
                     if !slots.iter().any(|slot| slot.handler == of.handler) {
                         slots.push(HandlerSlots::new(of.handler, usize::MAX));
                     }
@@ -205,7 +210,7 @@ impl Mutant {
                 let mut early =
                     TurnRequest::new(request.now.after(std::time::Duration::from_secs(1)));
                 early.claim = request.claim;
-                turn.runs = self.inner.turn(&mut session.inner, &early).await?.runs;
+                turn.runs = session.inner.turn(&early).await?.runs;
             }
             Fault::WaitsForTheClock => {
                 turn.runs.retain(|run| {
@@ -264,6 +269,8 @@ impl Mutant {
     ) -> Result<()> {
         let first = self
             .inner
+            .parts()
+            .admin
             .list_deliveries(&DeliveryQuery::all().limit(limit), now)
             .await?
             .deliveries;
@@ -277,9 +284,7 @@ impl Mutant {
             .iter()
             .map(|run| Settlement::new(run.deliveries[0].lease.clone(), Verdict::Release))
             .collect();
-        self.inner
-            .settle(&mut session.inner, &releases, now)
-            .await?;
+        session.inner.settle(&releases, now).await?;
         Ok(())
     }
 

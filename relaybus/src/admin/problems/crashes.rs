@@ -37,7 +37,7 @@ impl Admin {
         }
         let recent = scene.now.before(REMEMBERED).max(ALWAYS.start)..ALWAYS.end;
         let ended = reports::read::<WorkerReport>(
-            self.store()?,
+            self.store(),
             ReportKind::EndedWorker,
             recent,
             MAX_ENDED_WORKERS,
@@ -120,7 +120,7 @@ impl Admin {
     ) -> Result<Vec<Delivery>> {
         let pages = handlers.map(|view| async move {
             let listing = Listing::Unfinished(view.queue.handler.clone());
-            Ok(self.store()?.page(&listing, None, SAMPLE).await?.items)
+            Ok(self.store().page(&listing, None, SAMPLE).await?.items)
         });
         let pages: Vec<_> = pages.collect();
         let mut found: Vec<Delivery> = answers(pages).await?.concat();

@@ -30,7 +30,7 @@ impl Admin {
                 }
             });
         let mut problems: Vec<Problem> = locks.collect();
-        let others: Vec<DatabaseProblem> = or_none(self.store()?.database_problems(now).await);
+        let others: Vec<DatabaseProblem> = or_none(self.store().database_problems(now).await);
         problems.extend(
             others
                 .into_iter()
@@ -66,10 +66,7 @@ impl Admin {
         workers: &[Worker],
         now: Timestamp,
     ) -> Vec<(Waiters, DatabaseProblem)> {
-        let Ok(store) = self.store() else {
-            return Vec::new();
-        };
-        let mut locks = or_none(store.held_locks(now).await);
+        let mut locks = or_none(self.store().held_locks(now).await);
         // The store cannot tell a handler's connection from any other of the application.
         locks.retain(|(waiters, _)| {
             *waiters != Waiters::Application || !stalled(workers).is_empty()

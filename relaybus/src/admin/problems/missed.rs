@@ -29,7 +29,7 @@ impl Admin {
         };
         let ids: Vec<EventId> = missed.iter().map(|one| one.example.clone()).collect();
         let events = self
-            .store()?
+            .store()
             .events(EventSearch::Ids(&ids), ids.len())
             .await?;
         let Some(example) = events

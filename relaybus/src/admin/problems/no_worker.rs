@@ -31,7 +31,7 @@ impl Admin {
             .filter(|view| view.state == HandlerState::NoWorker);
         let samples = without.map(|view| async move {
             let listing = Listing::Unfinished(view.queue.handler.clone());
-            let page = self.store()?.page(&listing, None, SAMPLE).await?;
+            let page = self.store().page(&listing, None, SAMPLE).await?;
             let ids: Vec<EventId> = page
                 .items
                 .iter()
@@ -81,7 +81,7 @@ impl Admin {
             }
             // Only a delivery from before a rename reveals it, and later deliveries can be due earlier.
             let events = self
-                .store()?
+                .store()
                 .events(EventSearch::Ids(&ids), ids.len())
                 .await?
                 .items;
@@ -123,16 +123,15 @@ impl Admin {
                 time(seen_at, scene.now)
             );
         }
-        let discard = self.subscription_store().is_ok().then(|| unsubscribe(true));
-        if let Some(discard) = &discard {
-            detail += &format!(
-                " Only if the handler was removed permanently, run `{}`, which deletes its deliveries.",
-                discard.command()
-            );
-        }
+        let discard = unsubscribe(true);
+
+        detail += &format!(
+            " Only if the handler was removed permanently, run `{}`, which deletes its deliveries.",
+            discard.command()
+        );
         let mut problem = Problem::of_handler(Cause::Removed, handler, headline, detail);
         problem.need.remedy = seen_at.map(|_| unsubscribe(false));
-        problem.need.discard = discard;
+        problem.need.discard = Some(discard);
         Ok(problem)
     }
 }

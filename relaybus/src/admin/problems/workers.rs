@@ -140,7 +140,7 @@ impl Admin {
         };
         let recent = floor(scene.now.before(2 * MINUTE), MINUTE).max(ALWAYS.start)..ALWAYS.end;
         let minutes: Vec<Report> = self
-            .store()?
+            .store()
             .reports(ReportKind::WorkerMinute, recent, MAX_PAGE)
             .await?;
         let [broken, healthy] =

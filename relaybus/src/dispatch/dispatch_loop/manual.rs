@@ -152,7 +152,7 @@ async fn run_to_the_end(
         }
         let in_round = async {
             if number == COUNTING_ROUND {
-                let backlog = dispatch_loop.engine.store.backlog().await?;
+                let backlog = dispatch_loop.engine.store.admin().backlog().await?;
                 let unfinished: u64 = backlog.iter().map(|one| one.unfinished).sum();
                 let unfinished = usize::try_from(unfinished).unwrap_or(usize::MAX);
                 batches = batches.saturating_add(unfinished.saturating_mul(ROUNDS_PER_DELIVERY));

@@ -11,10 +11,11 @@ use crate::clock::Timestamp;
 use crate::envelope::{Envelope, RawPayload};
 use crate::event::{EventId, EventType, Headers, Priority, Scheduling};
 use crate::handler_id::HandlerId;
-use crate::memory::{MemorySession, MemoryStore};
+use crate::memory::MemoryStore;
 use crate::store::operate::PauseTarget;
 use crate::store::{
-    AppendBatch, EventStore, NewEvent, RateLimit, RateLimits, SessionRequest, TurnRequest,
+    AppendBatch, EventStore, NewEvent, RateLimit, RateLimits, SessionRequest, StoreSession,
+    TurnRequest,
 };
 
 const MAIL: HandlerId = HandlerId::from_static("mail");
@@ -49,7 +50,7 @@ fn capacity(slots: usize, sweeps: bool, now: Timestamp) -> Capacity<'static> {
 /// A minimal dispatcher around the planner, without slots or completions.
 struct World {
     store: MemoryStore,
-    session: MemorySession,
+    session: Box<dyn StoreSession>,
     planner: Planner,
     limits: RateLimits,
     /// The pauses that the store reports at a sweep.
@@ -76,6 +77,8 @@ impl World {
         request.scheduled = vec![MAIL, SMS];
         Self {
             session: store
+                .parts()
+                .outbox
                 .open_session(&request)
                 .now_or_never()
                 .unwrap()
@@ -112,6 +115,8 @@ impl World {
         });
         let batch = AppendBatch::new(events.collect(), self.now);
         self.store
+            .parts()
+            .outbox
             .append_alone(&batch)
             .now_or_never()
             .unwrap()
@@ -129,12 +134,7 @@ impl World {
         let claim = plan.claim(&claimable).unwrap();
         let mut request = TurnRequest::new(now).claiming(claim);
         request.searches = &plan.searches;
-        let mut turn = self
-            .store
-            .turn(&mut self.session, &request)
-            .now_or_never()
-            .unwrap()
-            .unwrap();
+        let mut turn = self.session.turn(&request).now_or_never().unwrap().unwrap();
         turn.paused = sweeps.then(|| self.paused.clone());
         planner.learn(&request, &mut turn, &self.limits, |_| false);
         self.claims += 1;

@@ -11,19 +11,20 @@ mod step;
 use std::cmp::Reverse;
 use std::ops::Range;
 
-use super::MemoryStore;
+use super::MemoryParts;
 use super::state::State;
 use crate::clock::Timestamp;
 use crate::error::Result;
 use crate::event::EventId;
 use crate::handler_id::HandlerId;
 use crate::store::operate::{
-    AdminStore, Answer, Chain, Change, Count, Counting, DeadGroup, DeadRange, Delivery, Edits,
-    EventSearch, Existing, Listing, Located, Page, Pause, Queue, Record, Report, ReportKind,
-    Session, Step, StoredEvent,
+    AdminStore, Answer, Chain, Count, Counting, DeadGroup, DeadRange, Delivery, EventSearch,
+    Existing, Listing, Located, Page, Pause, Queue, Record, Report, ReportKind, Session, Step,
+    StoredEvent,
 };
+use crate::store::{DeliveryPage, DeliveryQuery, EventPage, EventQuery};
 
-impl AdminStore for MemoryStore {
+impl AdminStore for MemoryParts {
     fn description(&self) -> String {
         "in memory".to_owned()
     }
@@ -34,6 +35,18 @@ impl AdminStore for MemoryStore {
 
     fn queues(&self, counting: Counting, now: Timestamp) -> Answer<'_, Vec<Queue>> {
         self.answer(move |state| Ok(state.count_queues(counting, now)))
+    }
+
+    fn list_deliveries<'a>(
+        &'a self,
+        query: &'a DeliveryQuery,
+        _now: Timestamp,
+    ) -> Answer<'a, DeliveryPage> {
+        self.answer(|state| Ok(state.list(query)))
+    }
+
+    fn list_events<'a>(&'a self, query: &'a EventQuery) -> Answer<'a, EventPage> {
+        self.answer(|state| Ok(state.list_events(query)))
     }
 
     fn page<'a>(
@@ -109,15 +122,7 @@ impl AdminStore for MemoryStore {
     }
 
     fn step<'a>(&'a self, step: &'a Step) -> Answer<'a, Record> {
-        self.apply_step(Edits::of(step))
-    }
-
-    fn step_each<'a>(
-        &'a self,
-        step: &'a Step,
-        changes: &'a [(Change, Timestamp)],
-    ) -> Answer<'a, Record> {
-        self.apply_step(Edits::each(step, changes))
+        self.apply_step(step)
     }
 
     fn records(&self, before: Option<u64>, limit: usize) -> Answer<'_, Vec<Record>> {
@@ -177,7 +182,7 @@ impl AdminStore for MemoryStore {
     }
 }
 
-impl MemoryStore {
+impl MemoryParts {
     pub(super) fn answer<'a, T>(
         &'a self,
         ask: impl FnOnce(&mut State) -> Result<T> + Send + 'a,

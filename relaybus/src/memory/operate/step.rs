@@ -3,19 +3,19 @@
 use crate::clock::Timestamp;
 use crate::event::EventId;
 use crate::handler_id::HandlerId;
-use crate::memory::MemoryStore;
+use crate::memory::MemoryParts;
 use crate::memory::admin::public_status;
 use crate::memory::state::{Place, State, Status};
 use crate::store::DeliveryStatus;
-use crate::store::operate::{Answer, Delivery, Edit, Edits, ErrorId, Pause, PauseTarget, Record};
+use crate::store::operate::{Answer, Change, Delivery, ErrorId, Pause, PauseTarget, Record, Step};
 
 /// Whether a change found its row.
 type Hit = Option<()>;
 
-impl MemoryStore {
-    pub(in crate::memory) fn apply_step<'a>(&'a self, edits: Edits<'a>) -> Answer<'a, Record> {
+impl MemoryParts {
+    pub(in crate::memory) fn apply_step<'a>(&'a self, step: &'a Step) -> Answer<'a, Record> {
         Box::pin(async move {
-            let record: Record = self.shared.lock().step(&edits);
+            let record: Record = self.shared.lock().step(step);
             self.shared.watchers.wake();
             Ok(record)
         })
@@ -23,8 +23,8 @@ impl MemoryStore {
 }
 
 impl State {
-    fn step(&mut self, edits: &Edits<'_>) -> Record {
-        let plan: &String = &edits.step.plan;
+    fn step(&mut self, step: &Step) -> Record {
+        let plan: &String = &step.plan;
         let mut record = self.records.remove(plan).unwrap_or_else(|| Record {
             number: self.records.len() as u64 + 1,
             body: String::new(),
@@ -32,36 +32,38 @@ impl State {
             count: 0,
             is_finished: false,
         });
-        if edits.follows(&record) {
-            let (hits, has_more) = self.apply(edits);
-            edits.add_to(&mut record, hits, has_more);
+        if step.follows(&record) {
+            let (hits, has_more) = self.apply(step);
+            step.add_to(&mut record, hits, has_more);
         }
         self.records.insert(plan.clone(), record.clone());
         record
     }
 
     /// Returns the number of affected rows, and whether work is left for another step.
-    fn apply(&mut self, edits: &Edits<'_>) -> (u64, bool) {
+    fn apply(&mut self, step: &Step) -> (u64, bool) {
         let (mut hits, mut has_more): (u64, bool) = (0, false);
-        for &(edit, now) in &edits.list {
-            hits += match edit {
-                Edit::Requeue(all) => count(all, |(seen, at)| self.revive(seen, *at)),
-                Edit::Discard(all) => count(all, |seen| self.discard(seen, DeliveryStatus::Dead)),
-                Edit::DiscardPending(all) => {
+        for &(ref change, now) in &step.changes {
+            hits += match change {
+                Change::Requeue(all) => count(all, |(seen, at)| self.revive(seen, *at)),
+                Change::Discard(all) => count(all, |seen| self.discard(seen, DeliveryStatus::Dead)),
+                Change::DiscardPending(all) => {
                     count(all, |seen| self.discard(seen, DeliveryStatus::Pending))
                 }
-                Edit::RunNow(seen) => self.run_now(seen, now).is_some().into(),
-                Edit::GiveUp(seen, error) => self.give_up(seen, error, now).is_some().into(),
-                Edit::Deliver(handler, all) => count(all, |id| self.deliver(handler, id, now)),
-                Edit::Pause(pause) => self.pause(pause).is_some().into(),
-                Edit::Resume(target, limited) => self.resume(target, limited).into(),
-                Edit::EndSession(owner) => self.end_session(owner, now).is_some().into(),
-                Edit::HandOver(from, to, limit) => {
-                    let moved: Option<u64> = self.hand_over(from, to, limit);
+                Change::RunNow(seen) => self.run_now(seen, now).is_some().into(),
+                Change::GiveUp(seen, error) => self.give_up(seen, error, now).is_some().into(),
+                Change::Deliver(handler, all) => count(all, |id| self.deliver(handler, id, now)),
+                Change::Pause(pause) => self.pause(pause).is_some().into(),
+                Change::Resume(target) | Change::EndPause(target) => {
+                    self.resume(target, change.ends_rate_limits_of()).into()
+                }
+                Change::EndSession(owner) => self.end_session(owner, now).is_some().into(),
+                Change::HandOver { from, to, limit } => {
+                    let moved: Option<u64> = self.hand_over(from, to, *limit);
                     has_more |= moved != Some(0);
                     moved.unwrap_or(0)
                 }
-                Edit::Purge(request) => {
+                Change::Purge(request) => {
                     let purged = self.purge(request);
                     has_more |= purged.more;
                     purged.events + purged.dead

@@ -5,7 +5,13 @@ use super::*;
 use crate::clock::{Clock, SystemClock};
 
 fn store_at(store: &MemoryStore, events: Vec<NewEvent>, now: i64) {
-    done(store.append_alone(&AppendBatch::new(events, at(now)))).unwrap();
+    done(
+        store
+            .parts()
+            .outbox
+            .append_alone(&AppendBatch::new(events, at(now))),
+    )
+    .unwrap();
 }
 
 #[test]
@@ -41,7 +47,7 @@ fn turns(store: &MemoryStore, worker: &mut Worker, now: &mut i64, ahead: i64) ->
         );
         let slots = [HandlerSlots::new(handler("h"), 1)];
         let request = TurnRequest::new(at(*now)).claiming(ClaimRequest::new(&slots, 1, 1));
-        let turn = done(store.turn(&mut worker.session, &request)).unwrap();
+        let turn = done(worker.session.turn(&request)).unwrap();
         assert_eq!(shown(&turn.runs), [[format!("{id}/0/0")]]);
     }
     clock.monotonic() - began

@@ -59,7 +59,7 @@ fn republishing_an_event_reports_only_the_newly_added_deliveries() {
         AppendOutcome::Known { added: 0 }
     );
     commit(&store, tx).unwrap();
-    assert_eq!(done(store.statistics(at(0))).unwrap().pending, 4);
+    assert_eq!(done(store.parts().statistics(at(0))).unwrap().pending, 4);
 }
 
 #[test]
@@ -70,7 +70,7 @@ fn a_second_commit_of_the_same_event_id_adds_only_missing_deliveries() {
     append(&store, &mut two, event("a", None, &["g", "h"], 0));
     commit(&store, one).unwrap();
     commit(&store, two).unwrap();
-    let statistics = done(store.statistics(at(0))).unwrap();
+    let statistics = done(store.parts().statistics(at(0))).unwrap();
     assert_eq!(statistics.pending, 2);
     assert_eq!(store.shared.lock().events.len(), 1);
 }
@@ -224,7 +224,13 @@ fn the_store_sends_wake_ups_only_for_due_deliveries() {
     let store = MemoryStore::new();
     let woken = Arc::new(Mutex::new(0));
     let count = woken.clone();
-    let _guard = done(store.watch(Arc::new(move || *count.lock().unwrap() += 1))).unwrap();
+    let _guard = done(
+        store
+            .parts()
+            .outbox
+            .watch(Arc::new(move || *count.lock().unwrap() += 1)),
+    )
+    .unwrap();
     let mut last = 0;
     let mut wakes = || {
         let now = *woken.lock().unwrap();
@@ -264,8 +270,8 @@ fn the_store_sends_wake_ups_only_for_due_deliveries() {
     worker.settle(&claimed[1], buried(), &[], 0);
     assert_eq!(wakes(), 0);
     let dead = [claimed[1].lease.delivery_id()];
-    done(store.requeue(&dead, at(0))).unwrap();
+    done(store.parts().requeue(&dead, at(0))).unwrap();
     assert_eq!(wakes(), 1);
-    done(store.requeue(&dead, at(0))).unwrap();
+    done(store.parts().requeue(&dead, at(0))).unwrap();
     assert_eq!(wakes(), 0);
 }

@@ -25,7 +25,7 @@ fn the_purge_cursor_wraps_around_so_that_no_event_is_skipped() {
         ["a", "b", "c"].map(|id| event(id, None, &[], 0)).into(),
     );
     let purge = || -> Purged {
-        done(store.purge(&PurgeRequest {
+        done(store.parts().retention.purge(&PurgeRequest {
             completed_before: Some(at(9)),
             ..PurgeRequest::new(2)
         }))

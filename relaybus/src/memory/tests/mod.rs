@@ -15,10 +15,15 @@ use smallvec::SmallVec;
 use super::due::Due;
 use super::state::{Chain, Counts, Place, State, Status};
 use super::*;
+use crate::clock::Timestamp;
 use crate::envelope::{Envelope, RawPayload};
 use crate::event::{EventId, EventType, OrderingKey};
 use crate::handler_id::HandlerId;
-use crate::store::{ClaimRequest, Claimed, HandlerSlots, NewEvent, Requeued, Run, RunPart};
+use crate::store::{
+    AppendBatch, Appended, ClaimRequest, Claimed, Completed, HandlerSlots, NewEvent, Requeued, Run,
+    RunPart, SessionRequest, Settled, Settlement, StoreSession, TransactionOptions, Turn,
+    TurnRequest,
+};
 
 /// Returns the result of a store call, which never suspends on the in-memory store.
 fn done<T>(call: impl Future<Output = T>) -> T {
@@ -54,7 +59,7 @@ fn event(id: &str, key: Option<&str>, handlers: &[&'static str], due_at: i64) ->
 /// A store with a session, driven by one worker.
 struct Worker {
     store: MemoryStore,
-    session: MemorySession,
+    session: Box<dyn StoreSession>,
 }
 
 const LEASE: Duration = Duration::from_micros(100);
@@ -64,12 +69,12 @@ impl Worker {
         let request = SessionRequest::new("test", Vec::new(), LEASE, at(now));
         Self {
             store: store.clone(),
-            session: done(store.open_session(&request)).unwrap(),
+            session: done(store.parts().outbox.open_session(&request)).unwrap(),
         }
     }
 
     fn turn(&mut self, request: &TurnRequest<'_>) -> Result<Turn> {
-        let turn = done(self.store.turn(&mut self.session, request));
+        let turn = done(self.session.turn(request));
         check(&self.store.shared.lock());
         turn
     }
@@ -97,7 +102,7 @@ impl Worker {
     ) -> Settled {
         let mut settlement = Settlement::new(claimed.lease.clone(), verdict);
         settlement.rest = rest.iter().map(|claimed| claimed.lease.clone()).collect();
-        let settled = done(self.store.settle(&mut self.session, &[settlement], at(now))).unwrap();
+        let settled = done(self.session.settle(&[settlement], at(now))).unwrap();
         check(&self.store.shared.lock());
         settled[0]
     }
@@ -110,7 +115,13 @@ impl Worker {
 }
 
 fn publish(store: &MemoryStore, events: Vec<NewEvent>) -> Appended {
-    let appended = done(store.append_alone(&AppendBatch::new(events, at(0)))).unwrap();
+    let appended = done(
+        store
+            .parts()
+            .outbox
+            .append_alone(&AppendBatch::new(events, at(0))),
+    )
+    .unwrap();
     check(&store.shared.lock());
     appended
 }
@@ -242,8 +253,9 @@ fn check_queue(queue: &state::Queue, mut derived: Derived) {
 #[test]
 fn the_store_refuses_to_run_in_production_unless_allowed() {
     // Changing environment variables would affect other tests, so this test re-executes itself in a child process.
-    let refused =
-        |store: MemoryStore| done(store.setup()).is_err() && done(store.verify()).is_err();
+    let refused = |store: MemoryStore| {
+        done(store.setup()).is_err() && done(store.parts().backend.verify()).is_err()
+    };
     match std::env::var(CHILD) {
         Ok(_) => {
             assert!(refused(MemoryStore::new()));
@@ -276,13 +288,13 @@ fn transactions_and_sessions_of_another_store_are_rejected() {
         done(store.append(&mut tx, &batch))
             .map_err(|error| error.code())
             .err(),
-        done(store.turn(&mut worker.session, &TurnRequest::new(at(0))))
+        done(worker.session.turn(&TurnRequest::new(at(0))))
             .map_err(|error| error.code())
             .err(),
-        done(store.settle(&mut worker.session, &[], at(0)))
+        done(worker.session.settle(&[], at(0)))
             .map_err(|error| error.code())
             .err(),
-        done(store.close_session(worker.session, at(0)))
+        done(worker.session.close(at(0)))
             .map_err(|error| error.code())
             .err(),
     ];

@@ -2,7 +2,7 @@
 //! unique, keys must keep their order, and no delivery may be left at the end.
 
 use super::*;
-use crate::store::{CommitError, StoreTransaction};
+use crate::store::{CommitError, DeliveryQuery, StoreTransaction};
 
 /// The store, its workers, and the results that they have observed.
 struct World {
@@ -48,7 +48,15 @@ impl World {
             12..16 => self.settle(),
             16 => self.replace_worker(),
             17 => self.requeue(),
-            18 => assert!(done(self.store.purge(&self.purge_request(self.now - 200))).is_ok()),
+            18 => assert!(
+                done(
+                    self.store
+                        .parts()
+                        .retention
+                        .purge(&self.purge_request(self.now - 200))
+                )
+                .is_ok()
+            ),
             _ => self.now += self.rng.i64(0..100),
         }
         check(&self.store.shared.lock());
@@ -242,7 +250,7 @@ impl World {
         self.claimed.retain(|(worker, _)| *worker != index);
         let gone = std::mem::replace(&mut self.workers[index], Worker::new(&self.store, self.now));
         if self.rng.bool() {
-            done(self.store.close_session(gone.session, at(self.now))).unwrap();
+            done(gone.session.close(at(self.now))).unwrap();
         }
     }
 
@@ -250,13 +258,19 @@ impl World {
         let query = DeliveryQuery::all()
             .status(crate::store::DeliveryStatus::Dead)
             .limit(2);
-        let page = done(self.store.list_deliveries(&query, at(self.now))).unwrap();
+        let page = done(
+            self.store
+                .parts()
+                .admin
+                .list_deliveries(&query, at(self.now)),
+        )
+        .unwrap();
         let ids: Vec<_> = page
             .deliveries
             .into_iter()
             .map(|record| record.id)
             .collect();
-        let answers = done(self.store.requeue(&ids, at(self.now))).unwrap();
+        let answers = done(self.store.parts().requeue(&ids, at(self.now))).unwrap();
         assert!(answers.iter().all(|answer| *answer == Requeued::Requeued));
     }
 
@@ -292,16 +306,26 @@ fn random_operations_leave_the_store_consistent() {
         let mut world = World::new(seed);
         (0..STEPS).for_each(|_| world.step());
         world.drain();
-        let statistics = done(world.store.statistics(at(world.now))).unwrap();
+        let statistics = done(world.store.parts().statistics(at(world.now))).unwrap();
         assert_eq!(
             (statistics.pending, statistics.processing),
             (0, 0),
             "seed {seed}"
         );
-        assert!(done(world.store.backlog()).unwrap().is_empty());
-        while done(world.store.purge(&world.purge_request(i64::MAX)))
-            .unwrap()
-            .more
+        assert!(
+            done(world.store.parts().admin.backlog())
+                .unwrap()
+                .is_empty()
+        );
+        while done(
+            world
+                .store
+                .parts()
+                .retention
+                .purge(&world.purge_request(i64::MAX)),
+        )
+        .unwrap()
+        .more
         {}
         let state = world.store.shared.lock();
         check(&state);

@@ -22,7 +22,6 @@ pub(crate) mod bodies;
 mod count;
 mod database_problem;
 mod delivery;
-mod edits;
 mod error_id;
 mod queries;
 mod reports;
@@ -34,8 +33,6 @@ pub use database_problem::DatabaseProblem;
 #[doc(hidden)]
 pub use database_problem::Waiters;
 pub use delivery::{Chain, Delivery, FAILURES_KEPT, Failure, Located, StoredEvent};
-#[doc(hidden)]
-pub use edits::{Edit, Edits};
 pub use error_id::ErrorId;
 pub(crate) use error_id::pattern_of;
 #[doc(hidden)]
@@ -54,20 +51,23 @@ pub use futures_util::future::BoxFuture;
 use futures_util::{StreamExt, TryStreamExt, stream};
 
 use super::pauses::RateLimit;
-use super::{DeliveryId, DeliveryStatus, MAX_PAGE};
+use super::{
+    DeliveryId, DeliveryPage, DeliveryQuery, DeliveryStatus, EventPage, EventQuery, HandlerBacklog,
+    MAX_PAGE, Requeued, Statistics, defaults,
+};
 use crate::clock::Timestamp;
-use crate::error::{Error, Result};
+use crate::error::Result;
 use crate::event::EventId;
 use crate::handler_id::HandlerId;
 
 /// The maximum number of concurrent lookups in the default [`AdminStore::locate_deliveries`].
 const MAX_LOOKUPS: usize = 4;
 
-/// The boxed future that the methods of [`AdminStore`] return.
+/// The boxed future that the methods of a store's [parts](super::Parts) return.
 pub type Answer<'a, T> = BoxFuture<'a, Result<T>>;
 
 /// The administrative queries and changes that a store supports. See the [module documentation](self) for the
-/// contract.
+/// contract. Any release may change this trait.
 ///
 /// Every returned future may be dropped at any await point. Querying a handler that is unknown to the store is not
 /// an error: the result is empty, and nothing is written.
@@ -106,6 +106,36 @@ pub trait AdminStore: Send + Sync {
             }
             Ok(Count::AtLeast(retries))
         })
+    }
+
+    /// Returns one page of deliveries, oldest event first.
+    fn list_deliveries<'a>(
+        &'a self,
+        query: &'a DeliveryQuery,
+        now: Timestamp,
+    ) -> Answer<'a, DeliveryPage>;
+
+    /// Returns one page of stored events, ordered by id. Events are listed until they are purged, whether or not
+    /// they still have deliveries.
+    ///
+    /// Events whose ids a bus generated appear in the order in which that bus published them. The order of other
+    /// ids depends on the store.
+    fn list_events<'a>(&'a self, query: &'a EventQuery) -> Answer<'a, EventPage>;
+
+    /// Returns the exact number of deliveries in each status except completed, and the due time of the oldest due delivery.
+    ///
+    /// The default uses [`queues`](Self::queues), and takes time in proportion to the backlog.
+    fn statistics(&self, now: Timestamp) -> Answer<'_, Statistics> {
+        defaults::statistics(self.queues(Counting::Exact, now))
+    }
+
+    /// Returns the exact number of unfinished deliveries of every handler that has any, including handlers that are not
+    /// registered in this process.
+    ///
+    /// The default uses [`queues`](Self::queues), and takes time in proportion to the backlog.
+    fn backlog(&self) -> Answer<'_, Vec<HandlerBacklog>> {
+        // The time only divides the pending deliveries into two counts, which are added again.
+        defaults::backlog(self.queues(Counting::Exact, Timestamp::EPOCH))
     }
 
     /// Returns a page of up to `limit` deliveries. `after` is `None` for the first page, or the [`Page::next`] cursor
@@ -205,21 +235,13 @@ pub trait AdminStore: Send + Sync {
     /// transaction. Then wakes the workers, as publishing an event does. Returns the updated entry.
     fn step<'a>(&'a self, step: &'a Step) -> Answer<'a, Record>;
 
-    /// Does the same as [`step`](Self::step), but applies `changes` instead of the step's own change. Each is a
-    /// [`Change::RunNow`] or a [`Change::GiveUp`], with the time to use instead of [`Step::now`]. A time in the future
-    /// makes a delivery due then, unless it is due earlier.
+    /// Makes dead letters pending again and resets their attempt counts. Returns one result per id. Deliveries that
+    /// are not dead letters are left unchanged.
     ///
-    /// # Errors
-    /// The default implementation returns `RELAYBUS_CONFIGURATION`.
-    fn step_each<'a>(
-        &'a self,
-        step: &'a Step,
-        changes: &'a [(Change, Timestamp)],
-    ) -> Answer<'a, Record> {
-        let _ = (step, changes);
-        Box::pin(std::future::ready(Err(Error::configuration(
-            "the store cannot change many retries at once: implement `AdminStore::step_each` for it",
-        ))))
+    /// The default uses [`step`](Self::step). It writes one audit log entry for each handler and for every 500 dead
+    /// letters, with the actor `application`.
+    fn requeue<'a>(&'a self, ids: &'a [DeliveryId], now: Timestamp) -> Answer<'a, Vec<Requeued>> {
+        defaults::requeue(self, ids, now)
     }
 
     /// Returns how long after it was stored a completed event may be kept by a purge, because the store has not

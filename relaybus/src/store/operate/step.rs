@@ -3,6 +3,7 @@
 use super::delivery::Delivery;
 use super::queries::{Pause, PauseTarget};
 use crate::clock::Timestamp;
+use crate::event::EventId;
 use crate::handler_id::HandlerId;
 use crate::store::admin::{DeliveryId, PurgeRequest};
 
@@ -15,7 +16,7 @@ use crate::store::admin::{DeliveryId, PurgeRequest};
 /// applied steps (`steps`) differs from this step's `steps_before`. Either condition means that the step is a duplicate
 /// or that another caller applied it first.
 ///
-/// If the store does not skip the step, it applies `change` and updates the action's audit log entry: it adds the
+/// If the store does not skip the step, it applies `changes` and updates the action's audit log entry: it adds the
 /// number of affected rows to `count`, increments `steps` and replaces `body`.
 #[derive(Clone, Debug)]
 pub struct Step {
@@ -27,13 +28,30 @@ pub struct Step {
     /// The text to save in the admin action's audit log entry, as JSON that contains only ASCII characters. It says who
     /// requested the action, what it does, why, and how far it will have progressed after this transaction.
     pub body: String,
-    /// The change to apply.
-    pub change: Change,
+    /// The changes to apply in order, each with the time to use for it. A step has several only if each is a
+    /// [`Change::RunNow`] or a [`Change::GiveUp`]. A step without changes writes only the audit log entry.
+    pub changes: Vec<(Change, Timestamp)>,
     /// Whether this is the last step of the admin action. If `true`, the store marks the action's audit log entry as
     /// finished, unless the change has work left. For example, a purge that reaches its row limit has work left.
     pub is_last: bool,
     /// The current time.
     pub now: Timestamp,
+}
+
+impl Step {
+    /// Returns whether this step is the next one of its action. If not, the store must skip it.
+    #[must_use]
+    pub fn follows(&self, record: &Record) -> bool {
+        !record.is_finished && record.steps == self.steps_before
+    }
+
+    /// Adds this step to its audit log entry, after it has affected `hits` rows.
+    pub fn add_to(&self, record: &mut Record, hits: u64, has_more: bool) {
+        record.body.clone_from(&self.body);
+        record.steps = record.steps.saturating_add(1);
+        record.count = record.count.saturating_add(hits);
+        record.is_finished = self.is_last && !has_more;
+    }
 }
 
 /// The change that a [`Step`] applies. A step is one transaction of an admin action. Each [`Delivery`] in the change
@@ -46,21 +64,25 @@ pub enum Change {
     /// Deletes dead letters. Each event still records that the dead letter's handler received it, so publishing the
     /// event again does not create a new delivery for that handler. The list may be empty.
     Discard(Vec<Delivery>),
-    /// Makes a pending delivery that is scheduled for later due immediately.
+    /// Deletes pending deliveries, which all belong to one handler. A delivery that a worker has claimed is skipped.
+    DiscardPending(Vec<Delivery>),
+    /// Makes a pending delivery due at the change's time, unless it is due earlier.
     RunNow(Box<Delivery>),
     /// Dead-letters a pending delivery with this error, in the same JSON format as in
     /// [`Verdict`](crate::store::Verdict). No attempt is counted and nothing is added to the delivery's failure
     /// history. The next delivery with the same key can then run.
     #[doc(alias = "dead-letter")]
     GiveUp(Box<Delivery>, String),
-    /// Creates a delivery of a stored event for a handler that never had one. The delivery is due immediately,
-    /// unless the event was published with a delay that has not yet passed. An erased event gets no delivery.
-    Deliver(DeliveryId),
+    /// Creates a delivery for the handler of each listed event that never had one for it. The delivery is due
+    /// immediately, unless the event was published with a delay that has not yet passed. An erased event gets no delivery.
+    Deliver(HandlerId, Vec<EventId>),
     /// Pauses a handler or key, even if the handler has no deliveries yet. If the target is already paused, the
     /// existing pause is kept and no row counts as affected.
     Pause(Pause),
-    /// Removes the pause that has exactly this target.
+    /// Removes the pause that has exactly this target. If the target is a whole handler, also ends its rate limits.
     Resume(PauseTarget),
+    /// Removes the pause that has exactly this target, and keeps the handler's rate limits.
+    EndPause(PauseTarget),
     /// Reassigns up to `limit` pending or dead-lettered deliveries from the handler `from` to the handler `to`.
     /// They keep their times, attempts, errors and error fingerprints. The admin action stays unfinished as long as a
     /// step still finds deliveries to move.
@@ -86,10 +108,27 @@ pub enum Change {
     /// the latest, its in-flight attempts count toward their attempt limits and its deliveries become available to
     /// other workers.
     EndSession(String),
-    /// Runs one call of [`purge`](crate::store::EventStore::purge). The audit log counts the deleted events and dead
+    /// Runs one call of [`purge`](crate::store::RetentionStore::purge). The audit log counts the deleted events and dead
     /// letters as affected rows. The admin action stays unfinished if the purge reports that more remain. The action's
     /// first call starts at the oldest event, regardless of where an earlier purge stopped.
     Purge(PurgeRequest),
+}
+
+impl Change {
+    /// Returns the [`Change::Deliver`] that creates one delivery.
+    #[must_use]
+    pub fn deliver(id: DeliveryId) -> Self {
+        Self::Deliver(id.handler().clone(), vec![id.event_id().clone()])
+    }
+
+    /// Returns the handler whose rate limits this change ends.
+    #[must_use]
+    pub fn ends_rate_limits_of(&self) -> Option<&HandlerId> {
+        match self {
+            Self::Resume(target) if target.key.is_none() => Some(&target.handler),
+            _ => None,
+        }
+    }
 }
 
 /// The audit log entry of one admin action.

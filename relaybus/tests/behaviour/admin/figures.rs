@@ -3,6 +3,7 @@
 use relaybus::DispatcherOptions;
 use relaybus::admin::{Figure, WorkerState};
 use relaybus::clock::Timestamp;
+use relaybus::store::EventStore;
 use relaybus::store::operate::{AdminStore, Existing, Report, ReportKind};
 
 use super::shop::{Shop, handler, started};
@@ -21,6 +22,8 @@ async fn total(shop: &Shop, seconds: u64) -> Figure {
 
 async fn rows(shop: &Shop, kind: ReportKind) -> Vec<Report> {
     shop.store
+        .parts()
+        .admin
         .reports(kind, Timestamp::EPOCH..Timestamp::MAX, 1_000)
         .await
         .unwrap()
@@ -72,6 +75,8 @@ async fn per_minute_metrics_of_workers_are_merged_without_double_counting() {
     assert_eq!(rows(&shop, ReportKind::WorkerMinute).await, []);
     // Simulates a worker that crashed while deleting the rows that it had merged.
     shop.store
+        .parts()
+        .admin
         .put_reports(&parts[..1], Existing::Keep)
         .await
         .unwrap();
@@ -125,6 +130,8 @@ async fn each_deployment_or_rollback_records_the_service_version_once() {
     // Simulates a second worker that started at the same time and also recorded the version.
     marks[3].at = marks[2].at.after(ms(1));
     shop.store
+        .parts()
+        .admin
         .put_reports(&marks, Existing::Keep)
         .await
         .unwrap();
@@ -183,6 +190,8 @@ async fn a_worker_with_several_sessions_is_listed_once_until_it_stops() {
 
     // Restore the worker's last report, as if it had crashed instead of stopping.
     shop.store
+        .parts()
+        .admin
         .put_reports(&last_words, Existing::Keep)
         .await
         .unwrap();

@@ -366,7 +366,7 @@ async fn leave_a_crashed_worker(shop: &Shop, number: u32) {
         name: number.to_string(),
         body: body.to_string(),
     };
-    let store = shop.store.operate().unwrap();
+    let store = &*shop.store.parts().admin;
     store
         .put_reports(&[report], Existing::Replace)
         .await

@@ -6,10 +6,10 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::SeqCst};
 use relaybus::admin::NeedKind;
 use relaybus::clock::Timestamp;
 use relaybus::event::EventId;
-use relaybus::memory::{Memory, MemorySession, MemoryTransaction};
+use relaybus::memory::{Memory, MemoryTransaction};
 use relaybus::registry::HandlerId;
-use relaybus::store::operate::*;
-use relaybus::store::{EventStore, forward_store};
+use relaybus::store::operate::{AdminStore, Existing, Report, ReportKind, *};
+use relaybus::store::{EventStore, Intercepted, Interceptor, Part};
 use relaybus::{Envelope, Error, Handler, MemoryStore, RelayBus};
 
 use crate::kit::{Note, builder, ms, pass, secs, start_time};
@@ -18,7 +18,7 @@ const ALWAYS: Range<Timestamp> = Timestamp::EPOCH..Timestamp::MAX;
 /// A job has run every ten minutes for a month.
 const RUNS: u64 = 4_320;
 
-/// A store whose writes of reports take half a second.
+/// Makes writes of reports take half a second.
 struct Slow {
     inner: MemoryStore,
     largest_read: AtomicUsize,
@@ -27,7 +27,7 @@ struct Slow {
     hides_sessions: AtomicBool,
 }
 
-async fn bus() -> RelayBus<Slow> {
+async fn bus() -> RelayBus<Intercepted<MemoryStore, Slow>> {
     let inner = MemoryStore::new();
     let runs = (1..=RUNS).map(|run| Report {
         kind: ReportKind::WorkerMinute,
@@ -36,28 +36,35 @@ async fn bus() -> RelayBus<Slow> {
         body: r#"{"mail":{"handled":1}}"#.into(),
     });
     inner
+        .parts()
+        .admin
         .put_reports(&Vec::from_iter(runs), Existing::Keep)
         .await
         .unwrap();
-    let store = Slow {
-        inner,
+    let slow = Slow {
+        inner: inner.clone(),
         largest_read: 0.into(),
         writes_left: usize::MAX.into(),
         hides_sessions: false.into(),
     };
     let mail = Handler::new("mail", |_: Envelope<Note>, _| async {});
-    builder(store).handler(mail).build().unwrap()
+    builder(Intercepted::new(inner, slow))
+        .handler(mail)
+        .build()
+        .unwrap()
 }
 
-async fn rows(bus: &RelayBus<Slow>, kind: ReportKind) -> Vec<Report> {
+async fn rows(bus: &RelayBus<Intercepted<MemoryStore, Slow>>, kind: ReportKind) -> Vec<Report> {
     bus.store()
         .inner
+        .parts()
+        .admin
         .reports(kind, ALWAYS, usize::MAX)
         .await
         .unwrap()
 }
 
-async fn assert_total_is_unchanged(bus: &RelayBus<Slow>) {
+async fn assert_total_is_unchanged(bus: &RelayBus<Intercepted<MemoryStore, Slow>>) {
     let points = bus.admin().figures(secs(40 * 86_400)).await.unwrap().points;
     assert_eq!(
         points.iter().map(|point| point.total.handled).sum::<u64>(),
@@ -130,96 +137,39 @@ async fn a_purge_that_cannot_read_sessions_still_merges_hours() {
     assert_ne!(rows(&bus, ReportKind::Hour).await, []);
 }
 
-impl Slow {
-    fn write<'a>(&'a self, write: impl FnOnce() -> Answer<'a, ()> + Send + 'a) -> Answer<'a, ()> {
-        Box::pin(async move {
-            pass(ms(500)).await;
-            match self
-                .writes_left
-                .fetch_update(SeqCst, SeqCst, |left| left.checked_sub(1))
-            {
-                Ok(_) => write().await,
-                Err(_) => Err(Error::store("permission denied", None)),
+impl Interceptor for Slow {
+    async fn call<'a, T: Send + 'a>(
+        &'a self,
+        _: Part,
+        name: &'static str,
+        work: impl Future<Output = relaybus::Result<T>> + Send + 'a,
+    ) -> relaybus::Result<T> {
+        let is_denied = match name {
+            "put_reports" | "delete_reports" => {
+                pass(ms(500)).await;
+                let counted = |left: usize| left.checked_sub(1);
+                self.writes_left
+                    .fetch_update(SeqCst, SeqCst, counted)
+                    .is_err()
             }
-        })
-    }
-}
-
-impl EventStore for Slow {
-    type Family = Memory;
-    type Transaction = MemoryTransaction;
-    type Session = MemorySession;
-
-    fn operate(&self) -> Option<&dyn AdminStore> {
-        Some(self)
-    }
-
-    forward_store!(inner, except operate);
-}
-
-macro_rules! forward {
-    ($($method:ident($($name:ident: $type:ty),*) -> $output:ty;)*) => {$(
-        fn $method<'a>(&'a self, $($name: $type),*) -> Answer<'a, $output> {
-            AdminStore::$method(&self.inner, $($name),*)
+            "sessions" => self.hides_sessions.load(SeqCst),
+            _ => false,
+        };
+        if is_denied {
+            return Err(Error::store("permission denied", None));
         }
-    )*};
-}
-
-impl AdminStore for Slow {
-    fn description(&self) -> String {
-        self.inner.description()
+        work.await
     }
 
-    fn lists_newest_first(&self) -> bool {
-        self.inner.lists_newest_first()
-    }
-
-    fn reports(
+    async fn reports(
         &self,
+        inner: &dyn AdminStore,
         kind: ReportKind,
         range: Range<Timestamp>,
         limit: usize,
-    ) -> Answer<'_, Vec<Report>> {
-        Box::pin(async move {
-            let rows = self.inner.reports(kind, range, limit).await?;
-            self.largest_read.fetch_max(rows.len(), SeqCst);
-            Ok(rows)
-        })
-    }
-
-    fn put_reports<'a>(&'a self, reports: &'a [Report], existing: Existing) -> Answer<'a, ()> {
-        self.write(move || self.inner.put_reports(reports, existing))
-    }
-
-    fn delete_reports<'a>(
-        &'a self,
-        kind: ReportKind,
-        range: Range<Timestamp>,
-        name: Option<&'a str>,
-    ) -> Answer<'a, ()> {
-        self.write(move || self.inner.delete_reports(kind, range, name))
-    }
-
-    fn sessions(&self, now: Timestamp, steady: Timestamp) -> Answer<'_, Vec<Session>> {
-        if self.hides_sessions.load(SeqCst) {
-            return Box::pin(async { Err(Error::store("permission denied", None)) });
-        }
-        AdminStore::sessions(&self.inner, now, steady)
-    }
-
-    forward! {
-        queues(counting: Counting, now: Timestamp) -> Vec<Queue>;
-        page(listing: &'a Listing, after: Option<&'a str>, limit: usize) -> Page<Delivery>;
-        locate(event: &'a EventId) -> Option<Located>;
-        chain(delivery: &'a Delivery) -> Option<Chain>;
-        dead_groups(handler: Option<&'a HandlerId>, counted: u64, limit: usize) -> Vec<DeadGroup>;
-        count_dead(range: &'a DeadRange, counting: Counting) -> Count;
-        events(search: EventSearch<'a>, limit: usize) -> Page<StoredEvent>;
-        parked(handler: &'a HandlerId, after: Option<&'a str>, limit: usize) -> Page<Delivery>;
-        count_completed() -> u64;
-        rate_limits() -> Vec<relaybus::store::RateLimit>;
-        pauses() -> Vec<Pause>;
-        step(step: &'a Step) -> Record;
-        records(before: Option<u64>, limit: usize) -> Vec<Record>;
+    ) -> relaybus::Result<Vec<Report>> {
+        let rows = inner.reports(kind, range, limit).await?;
+        self.largest_read.fetch_max(rows.len(), SeqCst);
+        Ok(rows)
     }
 }

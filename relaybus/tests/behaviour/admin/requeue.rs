@@ -4,30 +4,24 @@ use relaybus::MemoryStore;
 use relaybus::admin::{Action, Actor, Admin, Count, DeadLetters, Level, NeedKind};
 use relaybus::clock::Timestamp;
 use relaybus::event::EventType;
-use relaybus::memory::{Memory, MemorySession, MemoryTransaction};
-use relaybus::store::EventStore;
+use relaybus::memory::{Memory, MemoryTransaction};
+use relaybus::store::{EventStore, Intercepted, Interceptor, Outbox};
 
 use super::shop::{Shop, dead_of, id, key, maria, says};
 use crate::kit::{ms, pass, secs, start_time};
 
-/// A store whose `server_time` takes one second, which delays each step of an action.
-struct Slow(MemoryStore);
+/// Makes `server_time` take one second, which delays each step of an action.
+struct Slow;
 
-impl EventStore for Slow {
-    type Family = Memory;
-    type Transaction = MemoryTransaction;
-    type Session = MemorySession;
-
-    async fn server_time(&self) -> relaybus::Result<Option<Timestamp>> {
+impl Interceptor for Slow {
+    async fn server_time(&self, _: &dyn Outbox) -> relaybus::Result<Option<Timestamp>> {
         pass(secs(1)).await;
         Ok(None)
     }
-
-    relaybus::store::forward_store!(0, except server_time);
 }
 
 pub(super) fn slow(shop: &Shop) -> Admin {
-    Admin::over(Slow(shop.store.clone())).clock(shop.clock)
+    Admin::over(Intercepted::new(shop.store.clone(), Slow)).clock(shop.clock)
 }
 
 async fn due_at(shop: &Shop, delivery: &str) -> Timestamp {

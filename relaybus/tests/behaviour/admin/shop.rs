@@ -132,6 +132,8 @@ impl Shop {
         let mut event = NewEvent::new(envelope, [id.handler().clone()].into(), now);
         change(&mut event);
         self.store
+            .parts()
+            .outbox
             .append_alone(&AppendBatch::new(vec![event], now))
             .await
             .unwrap();

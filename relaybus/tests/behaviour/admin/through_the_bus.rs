@@ -208,31 +208,6 @@ async fn a_requeue_by_id_is_recorded_in_the_audit_log() {
     assert!(record.action.command().contains(&ids[0].to_string()));
 }
 
-#[tokio::test]
-async fn requeues_and_statistics_fail_on_a_store_without_admin_support() {
-    use relaybus::memory::{Memory, MemorySession, MemoryTransaction};
-    use relaybus::store::{EventStore, forward_store};
-
-    struct Plain(MemoryStore);
-    impl EventStore for Plain {
-        type Family = Memory;
-        type Transaction = MemoryTransaction;
-        type Session = MemorySession;
-        forward_store!(0, except operate, requeue, statistics, backlog);
-    }
-
-    let store = Plain(MemoryStore::new());
-    let errors = [
-        store.requeue(&[], start_time()).await.unwrap_err(),
-        store.statistics(start_time()).await.unwrap_err(),
-        store.backlog().await.unwrap_err(),
-    ];
-    for error in errors {
-        assert_eq!(error.code(), "RELAYBUS_CONFIGURATION");
-        assert!(error.to_string().contains("`EventStore::operate`"));
-    }
-}
-
 #[tokio::test(start_paused = true)]
 async fn a_requeue_wakes_the_dispatcher() {
     let bus = with_dead_letters(MemoryStore::new()).await;

@@ -153,12 +153,12 @@ pub(crate) async fn crash_with_everything(
     let steady = Timestamp::EPOCH.after(now.since(start_time()));
     let mut request = SessionRequest::new("doomed", vec![handler.clone()], secs(30), now);
     request.steady = steady;
-    let mut session = store.open_session(&request).await.unwrap();
+    let mut session = store.parts().outbox.open_session(&request).await.unwrap();
     let slots = [HandlerSlots::new(handler, 10)];
     let mut turn = TurnRequest::new(now).claiming(ClaimRequest::new(&slots, 10, 20));
     turn.sweep = true;
     turn.steady = steady;
-    let turn = store.turn(&mut session, &turn).await.unwrap();
+    let turn = session.turn(&turn).await.unwrap();
     turn.runs.iter().map(|run| run.deliveries.len()).sum()
 }
 

@@ -5,12 +5,14 @@ use std::collections::VecDeque;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use relaybus::memory::{Memory, MemorySession, MemoryTransaction};
+use relaybus::memory::{Memory, MemoryTransaction};
 use relaybus::store::operate::AdminStore;
 use relaybus::store::subscriptions::SubscriptionStore;
+use relaybus::store::timers::{StoredTimer, TimerFound, TimerWrite};
 use relaybus::store::{
-    Capabilities, LeaseAlarm, PurgeRequest, Purged, SessionRequest, TransactionOptions, Turn,
-    TurnRequest, WakeUp, WatchGuard, forward_store,
+    AppendBatch, Appended, Backend, Capabilities, Completed, Intercepted, Interceptor, LeaseAlarm,
+    Outbox, Part, Parts, PurgeRequest, Purged, RetentionStore, SessionRequest, Settled,
+    StoreSession, TransactionOptions, Turn, TurnRequest, WakeUp, WatchGuard,
 };
 use relaybus::{Error, MemoryStore, Result, clock::Timestamp, store::EventStore};
 use tokio::sync::Semaphore;
@@ -36,7 +38,7 @@ pub(crate) enum Fault {
     Panic,
 }
 
-/// The record of one dispatch cycle (`EventStore::turn`).
+/// The record of one dispatch cycle (`StoreSession::turn`).
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct Take {
     /// Virtual time since the store was made.
@@ -45,7 +47,7 @@ pub(crate) struct Take {
     /// The most deliveries that this cycle could claim, or `None` if it requested none.
     pub(crate) claim: Option<usize>,
     pub(crate) renew: bool,
-    /// The number of calls to `EventStore::settle` before this cycle.
+    /// The number of calls to `StoreSession::settle` before this cycle.
     pub(crate) settlements: usize,
     /// The number of deliveries that this cycle claimed.
     pub(crate) claimed: usize,
@@ -53,11 +55,12 @@ pub(crate) struct Take {
 
 #[derive(Clone)]
 pub(crate) struct Probe {
-    inner: MemoryStore,
+    inner: Intercepted<MemoryStore, Shared>,
     shared: Arc<Shared>,
 }
 
 struct Shared {
+    backend: Arc<dyn Backend>,
     born: Instant,
     calls: Seen,
     takes: Seen<Take>,
@@ -76,7 +79,8 @@ struct Shared {
 impl Probe {
     #[allow(clippy::disallowed_methods, reason = "tests drive time themselves")]
     pub(crate) fn new(inner: MemoryStore) -> Self {
-        let shared = Shared {
+        let shared = Arc::new(Shared {
+            backend: Arc::clone(&inner.parts().backend),
             born: Instant::now(),
             calls: Seen::default(),
             takes: Seen::default(),
@@ -90,10 +94,10 @@ impl Probe {
             once: Mutex::default(),
             always: Mutex::default(),
             capabilities: Mutex::default(),
-        };
+        });
         Self {
-            inner,
-            shared: Arc::new(shared),
+            inner: Intercepted::sharing(Arc::new(inner), Arc::clone(&shared)),
+            shared,
         }
     }
 
@@ -119,12 +123,12 @@ impl Probe {
         self.shared.full_handlers.lock().unwrap().clone()
     }
 
-    /// How often the bus has asked for the admin operations.
+    /// The number of admin calls that [`Self::calls`] does not list.
     pub(crate) fn admin_uses(&self) -> usize {
         self.shared.admin_uses.count()
     }
 
-    /// How often the bus has asked for the operations on subscriptions.
+    /// The number of calls on subscriptions.
     pub(crate) fn subscription_uses(&self) -> usize {
         self.shared.subscription_uses.count()
     }
@@ -159,34 +163,71 @@ impl Probe {
     }
 
     pub(crate) fn set_capabilities(&self, change: impl FnOnce(&mut Capabilities)) {
-        let mut capabilities = self.capabilities();
+        let mut capabilities = self.parts().backend.capabilities();
         change(&mut capabilities);
         *self.shared.capabilities.lock().unwrap() = Some(capabilities);
     }
+}
 
+impl EventStore for Probe {
+    type Family = Memory;
+    type Transaction = MemoryTransaction;
+
+    fn parts(&self) -> &Parts {
+        self.inner.parts()
+    }
+
+    async fn begin(&self, options: &TransactionOptions) -> Result<MemoryTransaction> {
+        self.shared.begun.push(options.clone());
+        let mut plain = options.clone();
+        plain.isolation = None;
+        self.inner.begin(&plain).await
+    }
+
+    async fn append<'c>(
+        &'c self,
+        handle: &'c mut MemoryTransaction,
+        batch: &AppendBatch,
+    ) -> Result<Appended> {
+        self.inner.append(handle, batch).await
+    }
+
+    async fn put_timer<'c>(
+        &'c self,
+        handle: &'c mut MemoryTransaction,
+        timer: &'c TimerWrite<'c>,
+    ) -> Result<TimerFound> {
+        self.inner.put_timer(handle, timer).await
+    }
+
+    async fn take_timers<'c>(
+        &'c self,
+        handle: &'c mut MemoryTransaction,
+        names: &'c [&'c str],
+        now: Timestamp,
+    ) -> Result<Vec<StoredTimer>> {
+        self.inner.take_timers(handle, names, now).await
+    }
+
+    async fn complete_in(
+        &self,
+        transaction: &mut Self::Transaction,
+        completed: &Completed,
+        now: Timestamp,
+    ) -> Result<Settled> {
+        self.inner.complete_in(transaction, completed, now).await
+    }
+}
+
+impl Shared {
     fn fault(&self, call: &'static str) -> Option<Fault> {
         let once = self
-            .shared
             .once
             .lock()
             .unwrap()
             .get_mut(call)
             .and_then(VecDeque::pop_front);
-        once.or_else(|| self.shared.always.lock().unwrap().get(call).cloned())
-    }
-
-    async fn call<T>(
-        &self,
-        call: &'static str,
-        work: impl Future<Output = Result<T>>,
-    ) -> Result<T> {
-        if call == "settle" {
-            self.shared.settlements.push(());
-        }
-        if call != "turn" {
-            self.shared.calls.push(call);
-        }
-        self.meet(call, work).await
+        once.or_else(|| self.always.lock().unwrap().get(call).cloned())
     }
 
     async fn meet<T>(
@@ -222,69 +263,95 @@ impl Probe {
     }
 }
 
-impl EventStore for Probe {
-    type Family = Memory;
-    type Transaction = MemoryTransaction;
-    type Session = MemorySession;
+impl Interceptor for Shared {
+    async fn call<'a, T: Send + 'a>(
+        &'a self,
+        part: Part,
+        name: &'static str,
+        work: impl Future<Output = Result<T>> + Send + 'a,
+    ) -> Result<T> {
+        let is_listed = [
+            "list_deliveries",
+            "list_events",
+            "requeue",
+            "statistics",
+            "backlog",
+        ]
+        .contains(&name);
+        match (part, name) {
+            (Part::Admin, _) if !is_listed => self.admin_uses.push(()),
+            (Part::Subscriptions, _) => self.subscription_uses.push(()),
+            (_, "turn") => {}
+            (_, "settle") => {
+                self.settlements.push(());
+                self.calls.push(name);
+            }
+            _ => self.calls.push(name),
+        }
+        self.meet(name, work).await
+    }
 
-    fn name(&self) -> &'static str {
+    fn name(&self, _: &dyn Backend) -> &'static str {
         "probe"
     }
 
-    fn capabilities(&self) -> Capabilities {
-        self.shared
-            .capabilities
+    fn capabilities(&self, inner: &dyn Backend) -> Capabilities {
+        self.capabilities
             .lock()
             .unwrap()
-            .unwrap_or_else(|| self.inner.capabilities())
+            .unwrap_or_else(|| inner.capabilities())
     }
 
-    async fn begin(&self, options: &TransactionOptions) -> Result<MemoryTransaction> {
-        self.shared.begun.push(options.clone());
-        let mut plain = options.clone();
-        plain.isolation = None;
-        self.call("begin", self.inner.begin(&plain)).await
+    fn force_close(&self, _: &dyn Backend) {
+        self.calls.push("force_close");
     }
 
-    async fn open_session(&self, request: &SessionRequest) -> Result<MemorySession> {
-        self.shared.alarms.push(request.alarm.clone());
-        self.call("open_session", self.inner.open_session(request))
+    async fn open_session(
+        &self,
+        inner: &dyn Outbox,
+        request: &SessionRequest,
+    ) -> Result<Box<dyn StoreSession>> {
+        self.alarms.push(request.alarm.clone());
+        self.call(Part::Outbox, "open_session", inner.open_session(request))
             .await
     }
 
-    async fn turn(&self, session: &mut MemorySession, request: &TurnRequest<'_>) -> Result<Turn> {
+    async fn turn(
+        &self,
+        session: &mut dyn StoreSession,
+        request: &TurnRequest<'_>,
+    ) -> Result<Turn> {
         if request.sweep {
             let full = request.loads.iter().filter(|load| load.full_for.is_some());
-            *self.shared.full_handlers.lock().unwrap() =
+            *self.full_handlers.lock().unwrap() =
                 full.map(|load| load.handler.to_string()).collect();
         }
         let mut take = Take {
-            at: self.shared.born.elapsed_virtual(),
+            at: self.born.elapsed_virtual(),
             completed: request.completed.len(),
             claim: request.claim.map(|claim| claim.limit),
             renew: request.renew.is_some(),
-            settlements: self.shared.settlements.count(),
+            settlements: self.settlements.count(),
             claimed: 0,
         };
         let work = async {
             if request.claim.is_some() && self.fault("pass over").is_some() {
                 let mut passing = request.clone();
                 passing.claim = None;
-                let mut turn = self.inner.turn(session, &passing).await?;
+                let mut turn = session.turn(&passing).await?;
                 turn.more = true;
                 Ok(turn)
             } else if request.completed.is_empty() {
-                self.inner.turn(session, request).await
+                session.turn(request).await
             } else {
-                self.meet("complete", self.inner.turn(session, request))
-                    .await
+                self.meet("complete", session.turn(request)).await
             }
         };
-        let turn = self.call("turn", work).await;
+        let turn = self.call(Part::Session, "turn", work).await;
         take.claimed = turn.as_ref().map_or(0, |turn| {
             turn.runs.iter().map(|run| run.deliveries.len()).sum()
         });
-        self.shared.takes.push(take);
+        self.takes.push(take);
         let deletes = !request.completed.is_empty() && self.fault("delete completed").is_some();
         turn.map(|mut turn| {
             turn.wakes_by_name = self.fault("wake by name").is_some();
@@ -295,49 +362,27 @@ impl EventStore for Probe {
         })
     }
 
-    async fn server_time(&self) -> Result<Option<Timestamp>> {
+    async fn server_time(&self, _: &dyn Outbox) -> Result<Option<Timestamp>> {
         self.meet("server_time", std::future::ready(Ok(None))).await
     }
 
-    async fn purge(&self, request: &PurgeRequest) -> Result<Purged> {
-        self.shared.purges.push(*request);
-        self.call("purge", self.inner.purge(request)).await
+    async fn purge(&self, inner: &dyn RetentionStore, request: &PurgeRequest) -> Result<Purged> {
+        self.purges.push(*request);
+        self.call(Part::Retention, "purge", inner.purge(request))
+            .await
     }
 
-    async fn watch(&self, wake: WakeUp) -> Result<Option<WatchGuard>> {
-        let reports = self.capabilities().reports_commits;
+    async fn watch(&self, inner: &dyn Outbox, wake: WakeUp) -> Result<Option<WatchGuard>> {
+        let reports = self.capabilities(&*self.backend).reports_commits;
         let work = async {
             if reports {
-                self.inner.watch(wake).await
+                inner.watch(wake).await
             } else {
                 Ok(None)
             }
         };
-        self.call("watch", work).await
+        self.call(Part::Outbox, "watch", work).await
     }
-
-    /// Returns `None` if a fault of any kind is injected for `operate`.
-    fn operate(&self) -> Option<&dyn AdminStore> {
-        self.shared.admin_uses.push(());
-        self.inner
-            .operate()
-            .filter(|_| self.fault("operate").is_none())
-    }
-
-    fn subscription_store(&self) -> Option<&dyn SubscriptionStore> {
-        self.shared.subscription_uses.push(());
-        self.inner.subscription_store()
-    }
-
-    fn force_close(&self) {
-        self.shared.calls.push("force_close");
-    }
-
-    forward_store!(
-        inner,
-        through call,
-        except name, capabilities, begin, open_session, turn, server_time, purge, watch, operate, subscription_store, force_close
-    );
 }
 
 trait Virtual {

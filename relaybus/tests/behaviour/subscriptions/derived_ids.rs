@@ -4,6 +4,7 @@ use relaybus::admin::{Action, HandlerId};
 use relaybus::bus::RelayBusBuilder;
 use relaybus::catalog::HandlerResult;
 use relaybus::clock::Timestamp;
+use relaybus::store::EventStore;
 use relaybus::store::operate::{AdminStore, Existing, ReportKind};
 use relaybus::{Envelope, HandlerContext, MemoryStore, catalog, consumer, consumers, handlers};
 
@@ -163,6 +164,8 @@ async fn types_of_one_name_in_two_crates_cannot_share_a_derived_prefix() {
     let all = Timestamp::EPOCH..Timestamp::MAX;
     let mut reports = service
         .store
+        .parts()
+        .admin
         .reports(ReportKind::Worker, all, 9)
         .await
         .unwrap();
@@ -173,6 +176,8 @@ async fn types_of_one_name_in_two_crates_cannot_share_a_derived_prefix() {
     }
     service
         .store
+        .parts()
+        .admin
         .put_reports(&reports, Existing::Replace)
         .await
         .unwrap();

@@ -6,12 +6,10 @@ use relaybus::admin::{Action, PauseTarget};
 use relaybus::bus::UnroutedEvents;
 use relaybus::clock::Timestamp;
 use relaybus::event::{EventId, EventType, RawPayload};
-use relaybus::memory::{Memory, MemorySession, MemoryTransaction};
+use relaybus::memory::{Memory, MemoryTransaction};
 use relaybus::store::operate::{Answer, Page, Record, Step};
-use relaybus::store::subscriptions::{
-    EventSummary, Subscription, SubscriptionChange, SubscriptionStore,
-};
-use relaybus::store::{DeliveryStatus, EventStore, forward_store};
+use relaybus::store::subscriptions::{EventSummary, Subscription, SubscriptionStore};
+use relaybus::store::{DeliveryStatus, EventStore, Intercepted, Interceptor, Part};
 use relaybus::transport::ReceiveOutcome;
 use relaybus::{
     Backfill, Envelope, Event, Handler, MemoryStore, RelayBus, Route, consumer, handlers,
@@ -190,8 +188,20 @@ async fn a_worker_resubscribes_after_the_store_loses_its_subscriptions() {
     let service = Service::new();
     let (handler, handled) = recording("h", &[PLACED]);
     let _worker = started(service.builder().handler(handler)).await;
-    let all = service.store.subscriptions().await.unwrap();
-    service.store.remove_subscriptions(&all).await.unwrap();
+    let all = service
+        .store
+        .parts()
+        .subscriptions
+        .subscriptions()
+        .await
+        .unwrap();
+    service
+        .store
+        .parts()
+        .subscriptions
+        .remove_subscriptions(&all)
+        .await
+        .unwrap();
     pass(secs(11)).await;
     service
         .api()
@@ -200,7 +210,14 @@ async fn a_worker_resubscribes_after_the_store_loses_its_subscriptions() {
         .unwrap();
     pass(secs(20)).await;
     assert_eq!(handled.count(), 1);
-    let seen_at = service.store.subscriptions().await.unwrap()[0].seen_at;
+    let seen_at = service
+        .store
+        .parts()
+        .subscriptions
+        .subscriptions()
+        .await
+        .unwrap()[0]
+        .seen_at;
     assert_eq!(seen_at, start_time().after(secs(30)));
 }
 
@@ -252,94 +269,50 @@ fn a_handler_of_raw_payloads_must_list_valid_event_types() {
 struct Interrupted {
     inner: MemoryStore,
     has_read: AtomicBool,
-    is_supported: bool,
     /// The calls that wait for transactions or scan events.
     slow_calls: AtomicUsize,
 }
 
 impl Interrupted {
-    fn new(inner: MemoryStore, is_supported: bool) -> Self {
-        Self {
-            inner,
+    fn store(inner: MemoryStore) -> Intercepted<MemoryStore, Self> {
+        let interrupted = Self {
+            inner: inner.clone(),
             has_read: AtomicBool::new(false),
-            is_supported,
+
             slow_calls: AtomicUsize::new(0),
-        }
+        };
+        Intercepted::new(inner, interrupted)
     }
 
     async fn register_once<T>(&self, read: T) -> relaybus::Result<T> {
         if !self.has_read.swap(true, Ordering::Relaxed) {
             let new = Subscription::new(id("new"), EventType::from_static(PLACED), start_time());
-            self.inner.add_subscriptions(&[new]).await?;
-            self.inner.advance_version().await?;
+            self.inner
+                .parts()
+                .subscriptions
+                .add_subscriptions(&[new])
+                .await?;
+            self.inner.parts().subscriptions.advance_version().await?;
         }
         Ok(read)
     }
 }
 
-impl EventStore for Interrupted {
-    type Family = Memory;
-    type Transaction = MemoryTransaction;
-    type Session = MemorySession;
-
-    fn subscription_store(&self) -> Option<&dyn SubscriptionStore> {
-        self.is_supported.then_some(self)
-    }
-
-    forward_store!(inner, except subscription_store);
-}
-
-impl SubscriptionStore for Interrupted {
-    fn version(&self) -> Answer<'_, i64> {
-        Box::pin(async { self.register_once(self.inner.version().await?).await })
-    }
-
-    fn subscriptions(&self) -> Answer<'_, Vec<Subscription>> {
-        Box::pin(async { self.register_once(self.inner.subscriptions().await?).await })
-    }
-
-    fn add_subscriptions<'a>(&'a self, all: &'a [Subscription]) -> Answer<'a, ()> {
-        self.inner.add_subscriptions(all)
-    }
-
-    fn confirm_subscriptions<'a>(&'a self, all: &'a [Subscription]) -> Answer<'a, ()> {
-        self.inner.confirm_subscriptions(all)
-    }
-
-    fn remove_subscriptions<'a>(&'a self, all: &'a [Subscription]) -> Answer<'a, ()> {
-        self.inner.remove_subscriptions(all)
-    }
-
-    fn advance_version(&self) -> Answer<'_, ()> {
-        self.slow_calls.fetch_add(1, Ordering::Relaxed);
-        self.inner.advance_version()
-    }
-
-    fn open_transactions(&self) -> Answer<'_, Vec<String>> {
-        self.slow_calls.fetch_add(1, Ordering::Relaxed);
-        self.inner.open_transactions()
-    }
-
-    fn scan_events<'a>(
+impl Interceptor for Interrupted {
+    async fn call<'a, T: Send + 'a>(
         &'a self,
-        since: Option<Timestamp>,
-        after: Option<&'a str>,
-        limit: usize,
-    ) -> Answer<'a, Page<EventSummary>> {
-        self.slow_calls.fetch_add(1, Ordering::Relaxed);
-        self.inner.scan_events(since, after, limit)
-    }
-
-    fn recent_events(&self, since: Timestamp, limit: usize) -> Answer<'_, Vec<EventSummary>> {
-        self.inner.recent_events(since, limit)
-    }
-
-    fn apply_change<'a>(
-        &'a self,
-        step: &'a Step,
-        change: &'a SubscriptionChange,
-    ) -> Answer<'a, Record> {
-        self.inner.apply_change(step, change)
+        _: Part,
+        name: &'static str,
+        work: impl Future<Output = relaybus::Result<T>> + Send + 'a,
+    ) -> relaybus::Result<T> {
+        match name {
+            "version" | "subscriptions" => return self.register_once(work.await?).await,
+            "advance_version" | "open_transactions" | "scan_events" => {
+                self.slow_calls.fetch_add(1, Ordering::Relaxed);
+            }
+            _ => {}
+        }
+        work.await
     }
 }
 
@@ -348,32 +321,17 @@ async fn a_subscription_added_during_a_cache_reload_is_not_missed() {
     let service = Service::new();
     let (handler, _) = recording("own", &[PLACED]);
     let api =
-        started(RelayBus::builder(Interrupted::new(service.store.clone(), true)).handler(handler))
+        started(RelayBus::builder(Interrupted::store(service.store.clone())).handler(handler))
             .await;
     let id = api.publish_detached(placed("o", 1)).await.unwrap().id;
     let stored = service
         .store
+        .parts()
+        .subscriptions
         .recent_events(Timestamp::EPOCH, 1)
         .await
         .unwrap();
     assert_eq!((&stored[0].id, stored[0].handlers.len()), (&id, 2));
-}
-
-#[tokio::test(start_paused = true)]
-async fn a_store_wrapper_without_subscription_support_can_publish_but_not_subscribe() {
-    let service = Service::new();
-    service.subscribe("elsewhere", &[PLACED]).await;
-    let builder = || {
-        RelayBus::builder(Interrupted::new(service.store.clone(), false))
-            .handler(recording("h", &[PLACED]).0)
-    };
-    started(builder().durable_subscriptions(false))
-        .await
-        .publish_detached(placed("o", 1))
-        .await
-        .unwrap();
-    let error = builder().build().unwrap().start().await.unwrap_err();
-    assert!(error.to_string().contains("subscription_store"), "{error}");
 }
 
 #[tokio::test(start_paused = true)]
@@ -421,7 +379,7 @@ async fn a_drain_does_not_wait_for_a_transaction_that_the_caller_has_open() {
 async fn only_a_new_subscription_waits_for_transactions_and_scans_events() {
     let service = Service::new();
     for is_restart in [false, true] {
-        let store = Interrupted::new(service.store.clone(), true);
+        let store = Interrupted::store(service.store.clone());
         let builder = RelayBus::builder(store).clock(service.clock);
         let worker = started(builder.handler(recording("h", &[PLACED]).0)).await;
         pass(secs(60)).await;

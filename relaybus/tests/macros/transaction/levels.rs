@@ -5,20 +5,30 @@ use std::any::{Any, TypeId};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use relaybus::memory::{Memory, MemorySession, MemoryTransaction};
+use relaybus::memory::{Memory, MemoryTransaction};
 use relaybus::store::{
-    Capabilities, CommitError, Completed, HandleOf, IsolationLevel, Settled, StoreTransaction,
-    TransactionOptions, WakeUp, WatchGuard, forward_store,
+    AppendBatch, Appended, Backend, Capabilities, CommitError, Completed, HandleOf, Intercepted,
+    Interceptor, IsolationLevel, Outbox, Parts, Settled, StoreTransaction, TransactionOptions,
+    WakeUp, WatchGuard,
 };
 use relaybus::{Error, MemoryStore, Result, clock::Timestamp, store::EventStore};
 
 /// The isolation level and the timeout of each transaction that was begun.
 type Begun = Vec<(Option<IsolationLevel>, Option<Duration>)>;
 
-#[derive(Clone, Default)]
+#[derive(Clone)]
 pub(crate) struct Levels {
-    inner: MemoryStore,
+    inner: Intercepted<MemoryStore, Isolating>,
     shared: Arc<Shared>,
+}
+
+impl Default for Levels {
+    fn default() -> Self {
+        Self {
+            inner: Intercepted::new(MemoryStore::new(), Isolating),
+            shared: Arc::default(),
+        }
+    }
 }
 
 #[derive(Default)]
@@ -87,16 +97,9 @@ impl StoreTransaction for LevelTransaction {
 impl EventStore for Levels {
     type Family = Memory;
     type Transaction = LevelTransaction;
-    type Session = MemorySession;
 
-    fn name(&self) -> &'static str {
-        "levels"
-    }
-
-    fn capabilities(&self) -> Capabilities {
-        let mut capabilities = self.inner.capabilities();
-        capabilities.strictest_isolation = Some(IsolationLevel::Serializable);
-        capabilities
+    fn parts(&self) -> &Parts {
+        self.inner.parts()
     }
 
     async fn begin(&self, options: &TransactionOptions) -> Result<LevelTransaction> {
@@ -112,6 +115,14 @@ impl EventStore for Levels {
         })
     }
 
+    async fn append<'c>(
+        &'c self,
+        handle: &'c mut MemoryTransaction,
+        batch: &AppendBatch,
+    ) -> Result<Appended> {
+        self.inner.append(handle, batch).await
+    }
+
     async fn complete_in(
         &self,
         transaction: &mut LevelTransaction,
@@ -122,11 +133,23 @@ impl EventStore for Levels {
             .complete_in(&mut transaction.inner, completed, now)
             .await
     }
+}
 
-    async fn watch(&self, _: WakeUp) -> Result<Option<WatchGuard>> {
+struct Isolating;
+
+impl Interceptor for Isolating {
+    fn name(&self, _: &dyn Backend) -> &'static str {
+        "levels"
+    }
+
+    fn capabilities(&self, inner: &dyn Backend) -> Capabilities {
+        let mut capabilities = inner.capabilities();
+        capabilities.strictest_isolation = Some(IsolationLevel::Serializable);
+        capabilities
+    }
+
+    async fn watch(&self, _: &dyn Outbox, _: WakeUp) -> Result<Option<WatchGuard>> {
         // Disable commit notifications, so that only the bus itself wakes the dispatcher.
         Ok(None)
     }
-
-    forward_store!(inner, except name, capabilities, begin, complete_in, watch);
 }

@@ -109,7 +109,7 @@ pub(crate) async fn misbehaving_in_a_shared_transaction<C: Client>(lab: &Lab<C>)
             task,
         });
         let bus = lab.new_bus();
-        bus.store().verify().await.unwrap();
+        bus.store().parts().backend.verify().await.unwrap();
         bus.publish_all_detached(EventBatch::from_iter(events))
             .await
             .unwrap();

@@ -86,7 +86,7 @@ fn shared(act: impl Fn(usize) -> Act) -> EventBatch {
 }
 
 async fn successful_work<C: Client>(lab: Lab<C>, pool: Pool) {
-    relaybus::store::EventStore::verify(lab.bus.store())
+    relaybus::store::Backend::verify(lab.bus.store())
         .await
         .unwrap();
     lab.execute("CREATE EXTENSION pg_stat_statements").await;

@@ -146,7 +146,7 @@ pub(crate) async fn losing_the_functions<C: Client>(lab: Lab<C>) {
 pub(crate) async fn without_the_function<C: Client>(lab: Lab<C>) {
     lab.bus.start().await.unwrap();
     lab.execute("DROP FUNCTION relaybus_complete").await;
-    lab.bus.store().verify().await.unwrap();
+    lab.bus.store().parts().backend.verify().await.unwrap();
     for (act, expected) in [
         (Act::Succeed, HANDLED),
         (Act::SwallowError, DEAD),

@@ -78,7 +78,7 @@ async fn the_error_at_the_connection_limit_names_that_limit() {
     run("CREATE ROLE app LOGIN").await;
     let url = server.address().replace("//postgres@", "//app@");
     let own = PostgresStore::builder(&url).build().unwrap();
-    own.server_time().await.unwrap();
+    own.parts().outbox.server_time().await.unwrap();
     run("ALTER ROLE app CONNECTION LIMIT 0").await;
     let store = || PostgresStore::builder(server.address()).build().unwrap();
     let blocking = Pool::builder()

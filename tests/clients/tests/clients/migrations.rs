@@ -343,7 +343,7 @@ async fn backends_while_failing(store: &PostgresStore, sql: &'static str, times:
         let wrong = ::sqlx_0_9::raw_sql(sql).execute(&mut *connection);
         let error = wrong.await.unwrap_err();
         connection.return_to_pool().await;
-        assert!(store.fault_in(&error).is_some());
+        assert!(store.parts().backend.fault_in(&error).is_some());
         // sleep: a replacement is delayed, and one that the limit forbids gives no signal.
         tokio::time::sleep(Duration::from_millis(110)).await;
     }

@@ -14,7 +14,7 @@ async fn start(server: &Started, host: &str, mode: &str) -> Result<(), String> {
     let store = PostgresStore::with_options(options.host(host))
         .build()
         .unwrap();
-    let (set_up, verified) = (store.setup().await, store.verify().await);
+    let (set_up, verified) = (store.setup().await, store.parts().backend.verify().await);
     assert_eq!(set_up.is_ok(), verified.is_ok());
     set_up.map_err(|error| error.to_string())
 }

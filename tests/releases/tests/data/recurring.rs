@@ -24,7 +24,7 @@ pub(crate) async fn continue_schedule(dump: &RelayBus) {
     let last_tick: Timestamp = ticks.map(|event| event.occurred_at).max().unwrap();
 
     let copy = MemoryStore::new();
-    let (from, to) = (dump.store().operate().unwrap(), copy.operate().unwrap());
+    let (from, to) = (&*dump.store().parts().admin, &*copy.parts().admin);
     let records = from
         .reports(ReportKind::Recurring, Timestamp::EPOCH..Timestamp::MAX, 10)
         .await

@@ -176,7 +176,7 @@ async fn upgrade_and_roll_back<S: EventStore + Clone>(url: &str, open: impl Asyn
     traffic.until_handled_by(&mut old).await;
     traffic.old.stop().await;
     until("the old worker has handled the backlog", async || {
-        let backlog = store.backlog().await.unwrap();
+        let backlog = store.parts().admin.backlog().await.unwrap();
         backlog.iter().all(|left| left.handler.as_str() != "apply")
     })
     .await;

@@ -45,7 +45,7 @@ pub(crate) async fn enable_beside_the_old_worker(url: &str, store: impl EventSto
         }
     };
     let is_drained = async || {
-        let backlog = store.backlog().await.unwrap();
+        let backlog = store.parts().admin.backlog().await.unwrap();
         backlog.iter().all(|left| left.handler.as_str() != "apply")
     };
 

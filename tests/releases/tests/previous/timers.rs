@@ -23,7 +23,7 @@ pub(crate) async fn enable_beside_the_old_worker(url: &str, store: impl EventSto
     // The old worker commits one `Applied` event with each delivery, and nothing handles those events here.
     // On MongoDB, the counts are not a snapshot, so they prove this only once no more timers can fire.
     let has_applied = async |count: u64| {
-        let backlog = store.backlog().await.unwrap();
+        let backlog = store.parts().admin.backlog().await.unwrap();
         backlog.iter().all(|left| left.handler.as_str() != "apply")
             && setter.statistics().await.unwrap().pending == count
     };

@@ -307,6 +307,8 @@ impl Rig {
             .outbox
             .bus()
             .store()
+            .parts()
+            .retention
             .purge(&request)
             .await
             .unwrap()

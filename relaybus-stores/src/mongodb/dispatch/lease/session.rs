@@ -23,7 +23,7 @@ use crate::waking::Listener;
 /// A worker's registration with a [`MongoStore`](crate::MongoStore), called a session. The store uses it to track which
 /// deliveries the worker has claimed. The bus opens and closes sessions automatically.
 #[derive(Debug)]
-pub struct MongoSession {
+pub(crate) struct MongoSession {
     pub(crate) owner: String,
     /// A shared copy of the session's name `owner`. The store's list of open sessions (in `HandlerSessions`) holds a
     /// weak reference to it, so dropping the session removes it from that list.

@@ -54,7 +54,7 @@ pub(crate) struct Held {
 /// A worker's registration with a [`PostgresStore`](crate::PostgresStore), called a session. The store uses it to track
 /// which deliveries the worker has claimed. The bus opens and closes sessions automatically.
 #[derive(Debug)]
-pub struct PostgresSession {
+pub(crate) struct PostgresSession {
     pub(crate) owner: String,
     pub(crate) no: i16,
     pub(crate) epoch: i64,

@@ -14,7 +14,7 @@ use crate::sqlite::dispatch::Sessions;
 /// A worker's registration with a [`SqliteStore`](crate::SqliteStore), called a session. The store uses it to track
 /// which deliveries the worker has claimed. The bus opens and closes sessions automatically.
 #[derive(Debug)]
-pub struct SqliteSession {
+pub(crate) struct SqliteSession {
     pub(crate) id: i64,
     /// The session's own read connection, on which it checks for due deliveries. It is opened at first use.
     pub(crate) connection: Option<SqliteConnection>,
