@@ -11,16 +11,21 @@
     beforeAttributeUpdated: (name) => name !== "open",
     beforeNodeMorphed: (node) => !node.matches?.("input:not([type=hidden]), select"),
   };
-  const isWanted = () => !document.hidden && !root.classList.contains("paused") && !getSelection().toString();
+  const isWanted = () => one("#pause") && !root.classList.contains("paused") && !getSelection().toString();
+  const newLink = one("[data-sign-in-link]") ? " After a restart of the dashboard, open the new sign-in link that it printed." : "";
 
-  function goStale(why) {
+  // Says why the page is stale, or that it is not.
+  function report(why) {
     tag = "";
-    document.body.classList.add("stale");
-    one("#trouble").textContent = why;
+    document.body.classList.toggle("stale", Boolean(why));
+    if (one("#trouble").textContent !== why) one("#trouble").textContent = why;
   }
 
+  // A page that is not to change checks the server by fetching the overview, which is cached.
   async function refresh() {
-    const ask = (redirect) => fetch(location.href, { redirect, headers: { "If-None-Match": tag }, signal: AbortSignal.timeout(30000) });
+    const isOwn = isWanted();
+    const address = isOwn ? location.href : one(".brand").href;
+    const ask = (redirect) => fetch(address, { redirect, headers: { "If-None-Match": tag }, signal: AbortSignal.timeout(30000) });
     let answer = await ask("manual");
     // A redirect may renew the login and lead back here. Following one to another site fails like an outage does.
     const isRedirected = answer.type === "opaqueredirect";
@@ -28,23 +33,35 @@
     if (answer?.status === 304) return;
     const page = new DOMParser().parseFromString((await answer?.text()) ?? "", "text/html");
     if (!one("#trouble", page) && (isRedirected || answer.ok || answer.status === 401)) {
-      return goStale("Your login has expired. Sign in again by reloading this page.");
+      return report(`Your login has expired. Sign in again by reloading this page.${newLink}`);
     }
     if (!answer.ok || !one("#trouble", page)) {
       const why = one("#failure", page)?.textContent || one("#trouble", page)?.textContent;
-      return goStale(why || `The server responded with status ${answer.status}: reload this page.`);
+      return report(why || `The server responded with status ${answer.status}: reload this page.`);
     }
-    if (!isWanted()) return;
+    if (!isOwn || !isWanted()) return report(one("#trouble", page).textContent);
     tag = answer.headers.get("ETag") ?? "";
     document.body.className = page.body.className;
+    morph(page);
+  }
+
+  // The focus follows a link to its new row, and leaves the list if that row is gone.
+  function morph(page) {
+    const focused = document.activeElement;
+    const { href } = focused;
     for (const part of [".side", "main"]) Idiomorph.morph(one(part), one(part, page), { callbacks });
+    const same = (link) => link.href === href && link.checkVisibility();
+    const follower = same(focused) ? focused : href && [...document.querySelectorAll("main a")].find(same);
+    if (follower) follower.focus({ preventScroll: true });
+    else document.activeElement.blur();
   }
 
   async function tick() {
-    if (isWanted()) await refresh().catch(() => goStale("The server is not responding. This page shows the last data that it sent."));
+    const silence = `The server is not responding. This page shows the last data that it sent.${newLink}`;
+    if (!document.hidden) await refresh().catch(() => report(silence));
     setTimeout(tick, 5000);
   }
-  if (one("#pause")) setTimeout(tick, 5000);
+  setTimeout(tick, 5000);
 
   function step(by) {
     const rows = [...document.querySelectorAll(".needs li, tbody tr, .group")]
@@ -63,6 +80,11 @@
   };
   addEventListener("click", (event) => event.target.closest("#pause") && keys.p());
   addEventListener("keydown", (event) => {
+    // Enter presses the button beside its field, instead of the form's first one.
+    if (event.key === "Enter" && event.target.matches(".bulk .row input")) {
+      event.preventDefault();
+      return one("button", event.target.closest(".row")).click();
+    }
     if (event.ctrlKey || event.metaKey || event.altKey || event.target.matches("input, select")) return;
     const page = goes && one(`.nav [data-key="${CSS.escape(event.key)}"]`);
     goes = false;

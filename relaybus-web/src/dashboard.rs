@@ -36,6 +36,7 @@ impl Dashboard {
             trace_link: None,
             environment,
             bus: None,
+            has_sign_in_link: false,
         };
         Self {
             settings,
@@ -60,7 +61,8 @@ impl Dashboard {
     ///
     /// # Cancel safety
     /// Dropping the future has no side effects.
-    pub async fn listen_locally(self, address: SocketAddr, actor: Actor) -> Result<Server> {
+    pub async fn listen_locally(mut self, address: SocketAddr, actor: Actor) -> Result<Server> {
+        self.settings.has_sign_in_link = true;
         Server::with_link(address, actor, |access| self.access(access).router()).await
     }
 }

@@ -1,15 +1,33 @@
-//! Parses the times and durations that people type. The CLI uses this module too; it is not a stable API.
+//! Parses the numbers, times and durations that people type. The CLI uses this module too; it is not a stable API.
 
 use std::time::Duration;
 
 use jiff::tz::Offset;
 use jiff::{Span, SpanRelativeTo, civil};
+use relaybus::admin::words::number;
 use relaybus::clock::{Timestamp, parse_duration};
 use relaybus::{Error, Result};
 
 const DAY_MICROS: i64 = 86_400_000_000;
 /// The length of a present-day time in microseconds since the Unix epoch, as JSON output has it.
 const MICROS_DIGITS: usize = 16;
+
+/// Parses a whole number, which may have the commas that the CLI and the dashboard print.
+///
+/// # Errors
+/// Returns `RELAYBUS_CONFIGURATION` for any other text, such as `1,5`.
+pub fn count(text: &str) -> Result<u64> {
+    let text: &str = trimmed(text);
+    let count: Option<u64> = text.replace(',', "").parse().ok();
+    count
+        .filter(|count| !text.contains(',') || number(*count) == text)
+        .ok_or_else(|| {
+            let text = text.escape_debug();
+            Error::configuration(format!(
+                "`{text}` is not a whole number: write it as `10` or `1,000`"
+            ))
+        })
+}
 
 /// Parses a duration such as `10m`, `1h30m`, `2 hours`, `1 h 21 min` or `PT2H`.
 ///

@@ -10,10 +10,9 @@ use axum::http::header::WWW_AUTHENTICATE;
 use axum::http::request::Parts;
 use axum::response::{IntoResponse, Response};
 use base64::prelude::{BASE64_URL_SAFE_NO_PAD, Engine};
-use relaybus::admin::{
-    Action, Actor, Admin, Deliveries, DeliveryId, DeliveryStatus, HandlerId, Level,
-};
+use relaybus::admin::{Actor, Admin, Deliveries, DeliveryId, DeliveryStatus, HandlerId, Level};
 use relaybus::clock::Timestamp;
+use relaybus::event::{EventId, OrderingKey};
 use relaybus::{Error, Result};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -21,6 +20,7 @@ use serde::de::DeserializeOwned;
 use crate::access::{cookie, header};
 use crate::guard;
 use crate::input::{self, Moment};
+use crate::pages::PATHS;
 use crate::site::Site;
 
 /// Rows of a list.
@@ -29,6 +29,12 @@ pub(crate) const ROWS: usize = 50;
 pub(crate) const PATIENCE: Duration = Duration::from_secs(5);
 /// The parameter that lets a request name a handler that has never run.
 pub(crate) const ALLOW_UNKNOWN: &str = "allowUnknownHandler";
+/// The parameter that stands for a key which is too long for an address. It has the id of an event with that key.
+pub(crate) const KEY_OF: &str = "keyOf";
+/// The longest key in a link. Percent-encoding can triple it.
+const MAX_KEY_BYTES: usize = 512;
+/// The longest packed action in an address. Proxies commonly accept 8 KiB for the whole address.
+pub(crate) const MAX_ACTION_BYTES: usize = 4_096;
 
 pub(crate) struct AuthorizedRequest {
     pub(crate) site: Arc<Site>,
@@ -40,6 +46,8 @@ pub(crate) struct AuthorizedRequest {
     base: String,
     pub(crate) path: String,
     query: Vec<(String, String)>,
+    /// The fields of a posted form. They are read like parameters, but links do not repeat them.
+    pub(crate) form: Vec<(String, String)>,
     pub(crate) theme: Option<&'static str>,
 }
 
@@ -66,7 +74,6 @@ impl FromRequestParts<Arc<Site>> for AuthorizedRequest {
             .extensions
             .get::<OriginalUri>()
             .map_or(path, |uri| uri.path());
-        let query = form_urlencoded::parse(request.uri.query().unwrap_or_default().as_bytes());
         let forwarded = || header(request, "x-forwarded-prefix").map(normal_prefix);
         let mut own = Self {
             prefix: site
@@ -80,10 +87,8 @@ impl FromRequestParts<Arc<Site>> for AuthorizedRequest {
             actor,
             base: whole.strip_suffix(path).unwrap_or(whole).to_owned(),
             path: path.to_owned(),
-            query: query
-                .into_owned()
-                .filter(|(_, value)| !value.is_empty())
-                .collect(),
+            query: parameters(request.uri.query().unwrap_or_default()),
+            form: Vec::new(),
             theme: ["light", "dark"]
                 .into_iter()
                 .find(|theme| cookie(request, "relaybus-theme") == Some(theme)),
@@ -103,6 +108,7 @@ impl AuthorizedRequest {
     pub(crate) fn text(&self, name: &str) -> Option<&str> {
         self.query
             .iter()
+            .chain(&self.form)
             .find(|(given, _)| given == name)
             .map(|(_, value)| value.as_str())
     }
@@ -131,6 +137,16 @@ impl AuthorizedRequest {
         self.text("since")
             .map(|text| Moment::parse(text)?.start(now))
             .transpose()
+    }
+
+    /// The parameter `key`, or the key that [`KEY_OF`] stands for.
+    async fn key(&self) -> Result<Option<OrderingKey>> {
+        let Some(id) = self.value::<EventId>(KEY_OF)? else {
+            return self.value("key");
+        };
+        let event = self.admin.events(&[id]).await?.pop();
+        let key = event.and_then(|event| event.key);
+        key.map(Some).ok_or_else(|| unreadable(KEY_OF))
     }
 
     /// A parameter that names a known handler.
@@ -162,7 +178,7 @@ impl AuthorizedRequest {
     pub(crate) async fn deliveries(&self, now: Timestamp) -> Result<Deliveries> {
         let mut query = Deliveries::default();
         query.handler = self.handler("handler").await?;
-        query.key = self.value("key")?;
+        query.key = self.key().await?;
         query.event_type = self.value("type")?;
         query.retrying = self.text("status") == Some("retrying");
         query.status = if query.retrying {
@@ -199,19 +215,37 @@ impl AuthorizedRequest {
         Link(format!("{}{}{path}", self.prefix, self.base))
     }
 
-    /// The list of one handler's retries, which has the actions on them.
-    pub(crate) fn to_retries(&self, handler: &HandlerId) -> Link {
-        self.to("/deliveries")
-            .with("status", "retrying")
-            .with("handler", handler)
+    /// The list of a handler's retries, dead letters or unfinished deliveries, or of those of one key. `event` has that
+    /// key. Without it, the list of a long key also has the handler's other keys.
+    pub(crate) fn to_list(&self, query: &Deliveries, event: Option<&EventId>) -> Link {
+        let status: &str = match query.status {
+            _ if query.retrying => "retrying",
+            Some(DeliveryStatus::Dead) => "dead",
+            _ => "",
+        };
+        let handler: &str = query.handler.as_ref().map_or("", HandlerId::as_str);
+        let (name, key) = key_parameter(query.key.as_ref(), event);
+        let list: Link = self.to("/deliveries").with("status", status);
+        list.with("handler", handler).with(name, key)
+    }
+
+    /// The unfinished deliveries that have the handler of `id`, and `key`, which is the key of its event.
+    pub(crate) fn to_key(&self, id: &DeliveryId, key: &OrderingKey) -> Link {
+        let (name, key) = key_parameter(Some(key), Some(id.event_id()));
+        let list: Link = self.to("/deliveries").with("handler", id.handler());
+        list.with(name, key)
     }
 
     pub(crate) fn to_delivery(&self, id: &DeliveryId) -> Link {
         self.to("/delivery").with("id", id)
     }
 
-    pub(crate) fn to_plan(&self, action: &Action) -> Link {
-        self.to("/plan").with("action", packed(action))
+    /// The parameter `back`, if it is the address of one of the dashboard's pages.
+    pub(crate) fn back(&self) -> Option<&str> {
+        self.text("back").filter(|back| {
+            let is_ours = |path: &&str| back.split('?').next() == Some(&self.to(path).0);
+            PATHS.iter().any(is_ours) && back.bytes().all(|byte| byte.is_ascii_graphic())
+        })
     }
 
     /// This page from its beginning, with one parameter changed; an empty one is left out.
@@ -224,6 +258,28 @@ impl AuthorizedRequest {
             link.with(name, value)
         })
         .with(name, value)
+    }
+}
+
+/// Parses a query string or a form. Empty fields are left out, and typed ones are trimmed. Spaces can be part of a key, an
+/// event id or a cursor.
+pub(crate) fn parameters(encoded: &str) -> Vec<(String, String)> {
+    let pairs = form_urlencoded::parse(encoded.as_bytes()).map(|(name, value)| {
+        let is_exact: bool = matches!(&*name, "key" | KEY_OF | "id" | "q" | "after");
+        let value: &str = if is_exact { &value } else { value.trim() };
+        (name.to_string(), value.to_owned())
+    });
+    pairs.filter(|(_, value)| !value.is_empty()).collect()
+}
+
+/// The name and value of the parameter that filters a list by `key`, which is the key of `event`.
+pub(crate) fn key_parameter<'a>(
+    key: Option<&'a OrderingKey>,
+    event: Option<&'a EventId>,
+) -> (&'static str, &'a str) {
+    match key.map_or("", OrderingKey::as_str) {
+        key if key.len() <= MAX_KEY_BYTES => ("key", key),
+        _ => (KEY_OF, event.map_or("", EventId::as_str)),
     }
 }
 

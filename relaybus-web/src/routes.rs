@@ -3,8 +3,8 @@
 
 use std::sync::Arc;
 
-use axum::http::header::{CACHE_CONTROL, CONTENT_TYPE, ETAG, IF_NONE_MATCH, SET_COOKIE};
-use axum::http::{HeaderMap, StatusCode};
+use axum::http::header::{CACHE_CONTROL, CONTENT_TYPE, ETAG, IF_NONE_MATCH, REFERER, SET_COOKIE};
+use axum::http::{HeaderMap, StatusCode, Uri};
 use axum::middleware::from_fn;
 use axum::response::{Html, IntoResponse, Redirect, Response};
 use axum::routing::{any, get, post};
@@ -16,10 +16,10 @@ use serde::Deserialize;
 
 use crate::actions::{self, Operation};
 use crate::assets::ASSETS;
-use crate::request::{AuthorizedRequest, status_of, unpacked};
+use crate::request::{AuthorizedRequest, parameters, status_of, unpacked};
 use crate::site::Site;
 use crate::view::frame::{Page, frame};
-use crate::{api, api_errors, guard, pages, probes};
+use crate::{api, api_errors, guard, input, pages, probes};
 
 pub(crate) fn router<S: Clone + Send + Sync + 'static>(site: Site) -> Router<S> {
     let api = Router::new()
@@ -31,11 +31,12 @@ pub(crate) fn router<S: Clone + Send + Sync + 'static>(site: Site) -> Router<S> 
         .route("/api/v1/{question}/{*unknown}", any(StatusCode::NOT_FOUND));
     let mut router = api
         .route_layer(from_fn(api_errors::as_json))
+        .route("/plan", get(plan).post(plan))
         .route("/act", post(act))
         .route("/theme", post(theme))
         .route("/health", get(probes::health))
         .route("/ready", get(probes::ready));
-    for path in pages::PATHS {
+    for path in pages::PATHS.into_iter().filter(|path| *path != "/plan") {
         router = router.route(path, get(page));
     }
     for asset in ASSETS.iter() {
@@ -48,6 +49,34 @@ pub(crate) fn router<S: Clone + Send + Sync + 'static>(site: Site) -> Router<S> 
     router
         .route_layer(from_fn(guard::finish))
         .with_state(Arc::new(site))
+}
+
+/// Redirects to an address that has the plan's id and the page that led to it. A reload or the Back button then shows the
+/// same plan, which runs only once. An action that is too long for an address is posted.
+async fn plan(mut request: AuthorizedRequest, headers: HeaderMap, form: String) -> Response {
+    request.form = parameters(&form);
+    if !request.may_act() || request.text("plan").or(request.text("continue")).is_some() {
+        return page(request, headers).await;
+    }
+    let mut id = [0; 16];
+    if getrandom::fill(&mut id).is_err() {
+        return (
+            StatusCode::SERVICE_UNAVAILABLE,
+            "The operating system gave no random numbers.",
+        )
+            .into_response();
+    }
+    let mut link = request.but("plan", format!("{:032x}", u128::from_le_bytes(id)));
+    let referer = headers
+        .get(REFERER)
+        .and_then(|from| Uri::try_from(from.as_bytes()).ok());
+    if let (None, Some(from)) = (
+        request.text("back"),
+        referer.as_ref().and_then(Uri::path_and_query),
+    ) {
+        link = link.with("back", from);
+    }
+    Redirect::temporary(&link.0).into_response()
 }
 
 async fn page(request: AuthorizedRequest, headers: HeaderMap) -> Response {
@@ -84,7 +113,8 @@ struct Confirmed {
 async fn act(request: AuthorizedRequest, Form(form): Form<Confirmed>) -> Response {
     match carry_out(&request, form).await {
         Ok(record) => {
-            Redirect::to(&request.to("/actions").with("done", record.number).0).into_response()
+            let done = request.to("/actions").with("done", record.number);
+            Redirect::to(&done.with("back", request.back().unwrap_or_default()).0).into_response()
         }
         Err(error) => {
             let reading = request.site.overview().await;
@@ -108,9 +138,7 @@ async fn carry_out(request: &AuthorizedRequest, form: Confirmed) -> Result<Actio
         let plan: Box<Plan> = unpacked("plan", &form.plan)?;
         (plan.number_to_type(), Operation::Begin(plan, form.reason))
     };
-    if let Some(count) =
-        to_type.filter(|count| count.to_string() != form.typed.trim().replace(',', ""))
-    {
+    if let Some(count) = to_type.filter(|count| input::count(&form.typed).ok() != Some(*count)) {
         return Err(Error::configuration(format!(
             "nothing was deleted: go back and type `{count}` to confirm"
         )));
@@ -125,14 +153,8 @@ async fn theme(request: AuthorizedRequest) -> impl IntoResponse {
         Some(_) => "",
     };
     let cookie = format!("relaybus-theme={next}; Path=/; Max-Age=31536000; HttpOnly; SameSite=Lax");
-    let back = request.text("back").filter(|back| {
-        let is_ours = pages::PATHS
-            .iter()
-            .any(|path| back.split('?').next() == Some(&request.to(path).0));
-        is_ours && back.bytes().all(|byte| byte.is_ascii_graphic())
-    });
     (
         [(SET_COOKIE, cookie)],
-        Redirect::to(back.unwrap_or(&request.to("/").0)),
+        Redirect::to(request.back().unwrap_or(&request.to("/").0)),
     )
 }

@@ -5,11 +5,11 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use axum::Router;
-use axum::extract::RawQuery;
 use axum::http::StatusCode;
 use axum::http::header::SET_COOKIE;
+use axum::http::request::Parts;
 use axum::middleware::from_fn;
-use axum::response::Redirect;
+use axum::response::{AppendHeaders, IntoResponse, Redirect};
 use axum::routing::get;
 use base64::prelude::{BASE64_URL_SAFE_NO_PAD, Engine};
 use relaybus::admin::Actor;
@@ -83,24 +83,26 @@ impl Server {
         // Browsers send a cookie to every port of a host. With a path that nobody guesses, no other server gets it.
         let base = format!("/{}", &secret()?[..12]);
         let link = format!("sign-in?{ticket}");
-        let signed_in = (
-            [(
-                SET_COOKIE,
-                format!("relaybus-session={session}; Path={base}; HttpOnly; SameSite=Lax"),
-            )],
-            Redirect::to(&base),
-        );
-        let is_used = Arc::new(AtomicBool::new(false));
-        let sign_in = get(move |RawQuery(given): RawQuery| async move {
-            if is_secret(&given.unwrap_or_default(), &ticket)
-                && !is_used.swap(true, Ordering::Relaxed)
-            {
-                return Ok(signed_in);
+        // The session's cookie is not sent to the link, so another one recognizes the browser that has used it.
+        let receipt = secret()?;
+        let cookies = [
+            format!("relaybus-session={session}; Path={base}"),
+            format!("relaybus-receipt={receipt}; Path=/sign-in"),
+        ];
+        let cookies = cookies.map(|cookie| (SET_COOKIE, cookie + "; HttpOnly; SameSite=Lax"));
+        let (home, is_used) = (Redirect::to(&base), Arc::new(AtomicBool::new(false)));
+        let sign_in = get(move |request: Parts| async move {
+            if is_secret(request.uri.query().unwrap_or_default(), &ticket) {
+                if !is_used.swap(true, Ordering::Relaxed) {
+                    return (AppendHeaders(cookies), home).into_response();
+                }
+                if cookie(&request, "relaybus-receipt").is_some_and(|one| is_secret(one, &receipt))
+                {
+                    return home.into_response();
+                }
             }
-            Err((
-                StatusCode::UNAUTHORIZED,
-                "This sign-in link is invalid or was already used: restart the dashboard to get a new link.",
-            ))
+            let advice = "This sign-in link is invalid or was already used: restart the dashboard to get a new link.";
+            (StatusCode::UNAUTHORIZED, advice).into_response()
         });
         let access = Access::by(move |request| {
             is_secret(cookie(request, "relaybus-session")?, &session).then(|| actor.clone())

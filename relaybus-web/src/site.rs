@@ -21,6 +21,8 @@ pub(crate) struct Settings {
     pub(crate) trace_link: Option<String>,
     pub(crate) environment: Option<String>,
     pub(crate) bus: Option<RelayBus>,
+    /// Whether users sign in with a link, which a restart replaces.
+    pub(crate) has_sign_in_link: bool,
 }
 
 pub(crate) struct Site {

@@ -4,6 +4,8 @@
 
 #[path = "http/incidents.rs"]
 mod incidents;
+#[path = "http/operators.rs"]
+mod operators;
 #[path = "http/rate_limits.rs"]
 mod rate_limits;
 #[path = "http/recurring.rs"]
@@ -86,23 +88,34 @@ fn dashboard(admin: Admin) -> Dashboard<Access> {
         .hide(["nickname"])
 }
 
-/// Sends a request to the router, nested under `/ops`. Uses `POST` if there is a body.
+/// Sends a request to the router, nested under `/ops`. Uses `POST` if there is a body. Follows the redirect that
+/// gives a plan its id.
 async fn ask(
     router: &Router,
     path: &str,
     headers: &[&str],
-    body: &str,
+    sent: &str,
 ) -> (u16, String, HeaderMap) {
-    let method = if body.is_empty() { "GET" } else { "POST" };
+    let method = if sent.is_empty() { "GET" } else { "POST" };
     let mut request = Request::builder()
         .method(method)
         .uri(format!("http://orders.example/ops{path}"));
     for (name, value) in headers.iter().filter_map(|line| line.split_once(": ")) {
         request = request.header(name, value);
     }
-    let request = request.body(Body::from(body.to_owned())).unwrap();
+    let request = request.body(Body::from(sent.to_owned())).unwrap();
     let nested = Router::new().nest("/ops", router.clone());
     let (head, body) = nested.oneshot(request).await.unwrap().into_parts();
+    if head.status == 307 {
+        let location: &str = head.headers["location"].to_str().unwrap();
+        return Box::pin(ask(
+            router,
+            location.strip_prefix("/ops").unwrap(),
+            headers,
+            sent,
+        ))
+        .await;
+    }
     let body = String::from_utf8(to_bytes(body, usize::MAX).await.unwrap().into()).unwrap();
     (head.status.as_u16(), body, head.headers)
 }
@@ -171,6 +184,7 @@ async fn unauthorized_admin_actions_are_rejected() {
         for (path, media, body) in [
             ("/api/v1/plan", JSON, PAUSE),
             ("/api/v1/act", JSON, &json),
+            ("/plan", FORM, "dead=0s"),
             ("/act", FORM, &form),
             ("/act", FORM, "continued=1"),
             ("/act", FORM, "abandoned=1"),

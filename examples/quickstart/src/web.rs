@@ -3,8 +3,8 @@
 use std::collections::HashSet;
 use std::time::Duration;
 
-use relaybus::RelayBus;
 use relaybus::admin::Actor;
+use relaybus::{Error, RelayBus};
 use relaybus_web::Dashboard;
 
 use crate::Result;
@@ -33,7 +33,8 @@ pub async fn show(bus: &RelayBus, tables: &Tables, file: &File, before: &Rows) -
     }
 }
 
-/// Imports the file once at full speed, and then repeatedly with a pause after each webhook.
+/// Imports the file once at full speed, and then repeatedly with a pause after each webhook. Waits while the
+/// database is locked or unavailable.
 async fn keep_importing(bus: &RelayBus, tables: &Tables, file: &File, before: &Rows) -> Result {
     let existing: HashSet<_> = before.webhooks.iter().map(|row| &row.event_id).collect();
     for (round, line) in (1..).flat_map(|round| file.lines.iter().map(move |line| (round, line))) {
@@ -41,7 +42,16 @@ async fn keep_importing(bus: &RelayBus, tables: &Tables, file: &File, before: &R
         if existing.contains(&id) {
             continue;
         }
-        import_line(id, line, bus, tables).await?;
+        while let Err(error) = import_line(id.clone(), line, bus, tables).await {
+            let Some(Error::Store {
+                retryable: true, ..
+            }) = error.downcast_ref()
+            else {
+                return Err(error);
+            };
+            say(format_args!("The import is trying again: {error}"));
+            tokio::time::sleep(PAUSE).await;
+        }
         if round > 1 {
             tokio::time::sleep(PAUSE).await;
         }

@@ -7,7 +7,7 @@ use clap::{Args, Subcommand, ValueEnum};
 use relaybus::Result;
 use relaybus::admin::{ErrorId, HandlerId};
 use relaybus::event::{EventType, OrderingKey};
-use relaybus_web::input::{Moment, duration};
+use relaybus_web::input::{Moment, count, duration};
 
 #[derive(Args, Clone)]
 #[command(next_help_heading = "Store and output")]
@@ -264,7 +264,7 @@ pub(crate) enum DeadAction {
         #[command(flatten)]
         deed: Deed<Selection>,
         /// Requeue only this many of the earliest dead letters, to test whether they now succeed.
-        #[arg(long)]
+        #[arg(long, value_parser = count)]
         first: Option<u64>,
         /// Spread the deliveries evenly over this duration, such as `10m`.
         #[arg(long, value_parser = duration)]
@@ -299,7 +299,7 @@ pub(crate) enum ActionCommand {
         #[command(flatten)]
         deed: Deed<Selection>,
         /// Run only this many retries, to test whether they now succeed.
-        #[arg(long)]
+        #[arg(long, value_parser = count)]
         first: Option<u64>,
         /// Spread the retries evenly over this duration, such as `10m`.
         #[arg(long, value_parser = duration)]

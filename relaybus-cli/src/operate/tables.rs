@@ -130,6 +130,8 @@ impl Tables {
                 held.first.id.to_string(),
                 if held.first.is_parked {
                     "parked".to_owned()
+                } else if held.is_paused {
+                    "paused".to_owned()
                 } else if held.first.session.is_some() {
                     "running".to_owned()
                 } else {

@@ -2,8 +2,8 @@
 
 use relaybus::admin::words::{counted, number, rough_span, shell_word, span, time};
 use relaybus::admin::{
-    ActionRecord, Count, Delivery, DeliveryStatus, Explanation, Found, HandlerState, HandlerView,
-    Overview, Plan, Why,
+    ActionRecord, Count, Delivery, DeliveryId, DeliveryStatus, Explanation, Found, HandlerState,
+    HandlerView, Overview, Plan, Why,
 };
 use relaybus::clock::Timestamp;
 use relaybus::store::RateLimit;
@@ -349,13 +349,17 @@ pub(super) fn matches(found: &Found, tables: Tables) -> Text {
             event.id, event.event_type
         ));
         for handler in &event.handlers {
-            text.toned(
-                Tone::Command,
-                format!(
-                    "  relaybus show {}",
-                    shell_word(&format!("{handler}#{}", event.id))
-                ),
-            );
+            let id = DeliveryId::new(handler.clone(), event.id.clone());
+            let status: &str = match found.statuses.get(&id) {
+                Some(DeliveryStatus::Pending) => "pending",
+                Some(DeliveryStatus::Processing) => "processing",
+                Some(DeliveryStatus::Completed) => "done",
+                Some(DeliveryStatus::Dead) => "dead",
+                None => "done or removed",
+            };
+            let show: String = format!("    relaybus show {}", shell_word(&id.to_string()));
+            text.line(format!("  {handler}: {status}"));
+            text.toned(Tone::Command, show);
         }
     }
     text

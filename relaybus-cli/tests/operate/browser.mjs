@@ -46,6 +46,17 @@ async function act(way, outcome) {
   await confirm(outcome);
 }
 
+async function screenshot(name, fullPage = true) {
+  const folder = process.env.RELAYBUS_SCREENSHOTS;
+  if (folder) await page.screenshot({ path: `${folder}/${name}.png`, fullPage, caret: "initial" });
+}
+
+const shown = () => page.locator("main").innerText();
+
+async function click(target) {
+  await Promise.all([page.waitForNavigation(), target.first().click()]);
+}
+
 async function mend() {
   await act(["Review", "Requeue…"], /10 requeued/);
   await act(["Dead letters", "Requeue…"], /110 requeued/);
@@ -122,11 +133,10 @@ async function look() {
       const excess = (await page.evaluate(() => document.documentElement.scrollWidth)) - width;
       if (excess > 0) found.push(`it is ${excess} px wider than the screen of ${width} px`);
       found.push(...(await page.evaluate(squeezedTables)));
-      const shown = (await page.locator("tbody").allInnerTexts()).join("\n");
-      found.push(...(essentials[path] ?? []).filter((text) => !shown.includes(text)).map((text) => `no table shows "${text}"`));
+      const cells = (await page.locator("tbody").allInnerTexts()).join("\n");
+      found.push(...(essentials[path] ?? []).filter((text) => !cells.includes(text)).map((text) => `no table shows "${text}"`));
       complaints.push(...found.map((finding) => `${path.slice(0, 30)}, ${colorScheme}: ${finding}`));
-      const folder = process.env.RELAYBUS_SCREENSHOTS;
-      if (folder) await page.screenshot({ path: `${folder}/${number}-${colorScheme}.png`, fullPage: true, caret: "initial" });
+      await screenshot(`${number}-${colorScheme}`);
     }
   }
   assert.deepEqual(complaints, []);
@@ -222,21 +232,25 @@ async function serve(respond) {
   return `http://127.0.0.1:${server.address().port}`;
 }
 
+const forward = (asked, answer) =>
+  get(new URL(asked.url, base), { headers: asked.headers }, (got) => got.pipe(answer.writeHead(got.statusCode, got.headers)))
+    .on("error", () => answer.destroy());
+const status = (code) => (_, answer) => answer.writeHead(code).end();
+
+const refreshOften = () =>
+  page.addInitScript(() => {
+    const later = setTimeout;
+    window.setTimeout = (call, delay) => later(call, Math.min(delay, 100));
+  });
+
 // The dashboard is behind an application that has its own login.
 async function expired() {
   const form = (_, answer) => answer.setHeader("content-type", "text/html").end("<form>Password</form>");
   const redirect = (location) => (_, answer) => answer.writeHead(302, { location }).end();
-  const status = (code) => (_, answer) => answer.writeHead(code).end();
-  const forward = (asked, answer) =>
-    get(new URL(asked.url, base), { headers: asked.headers }, (got) => got.pipe(answer.writeHead(got.statusCode, got.headers)))
-      .on("error", () => answer.destroy());
   const renew = (asked, answer) => (asked.url.endsWith("?renewed") ? forward : redirect("?renewed"))(asked, answer);
   let respond = forward;
   const application = await serve((asked, answer) => (asked.url === "/login" ? form : respond)(asked, answer));
-  await page.addInitScript(() => {
-    const later = setTimeout;
-    window.setTimeout = (call, delay) => later(call, Math.min(delay, 100));
-  });
+  await refreshOften();
   await page.goto(application + new URL(base).pathname);
   for (const [failure, message] of [
     [redirect("/login"), "Sign in again"],
@@ -253,8 +267,139 @@ async function expired() {
   }
 }
 
+const DEAD_LIST = "/deliveries?status=dead&handler=billing.invoice";
+
+async function repeat() {
+  await act(["Review", "Requeue…"], /10 requeued/);
+  await page.goBack();
+  await page.reload();
+  await screenshot("repeat");
+  assert.match(await shown(), /This plan has run[^]*10 requeued/);
+  assert.equal(await page.locator("[name=plan]").count(), 0);
+  await follow("Make a new plan");
+  assert.match(await shown(), /The first 10 of/);
+}
+
+async function fields() {
+  const list = `${base}${DEAD_LIST}&message=503`;
+  await page.goto(list);
+  await enter("first", "3");
+  // Without JavaScript, Enter presses the form's first button, which filters the list.
+  if (scripts === "off") await follow("Requeue all…");
+  assert.match(await shown(), /The first 3 of 120[^]*contain “503”/);
+
+  await page.goto(list);
+  await screenshot("fields");
+  await page.getByLabel("Error contains").fill("");
+  await follow("Requeue all…");
+  assert.doesNotMatch(await shown(), /503”/);
+  await follow("Cancel");
+  assert.equal(page.url(), list);
+  await enter("message", "503");
+  assert.match(await page.title(), /^Deliveries/);
+
+  await page.goto(`${base}/dead`);
+  assert(await page.getByLabel("First 10").isChecked());
+  await follow("Discard…");
+  assert.match(await page.locator("#failure").innerText(), /cannot be limited/);
+}
+
+// Runs an action beside the open page.
+async function post(action) {
+  const send = async (path, data) => (await context.request.post(`${base}/api/v1/${path}`, { data, headers: { origin: new URL(base).origin } })).json();
+  assert((await send("act", { plan: await send("plan", action) })).count > 0);
+}
+
+async function selection() {
+  await refreshOften();
+  await page.goto(base + DEAD_LIST);
+  await page.keyboard.type("jjj");
+  const selected = () => page.evaluate(() => document.activeElement.href);
+  const replaced = async (href) => page.waitForFunction((old) => document.querySelector("tbody a").href !== old, href);
+  const [top, chosen] = [await page.locator("tbody a").first().evaluate((link) => link.href), await selected()];
+  // These fail again, and come back at the top of the list.
+  await post({ do: "requeue", selection: { handler: "billing.invoice" }, first: 5 });
+  await replaced(top);
+  assert.equal(await selected(), chosen);
+
+  const event = new URL(chosen).searchParams.get("id").split("#")[1];
+  await post({ do: "discard", selection: { handler: "billing.invoice", event } });
+  await page.locator(`tbody a[href$="${event}"]`).waitFor({ state: "detached" });
+  assert.equal(await selected(), undefined);
+}
+
+// A proxy stands for a server that stops, and then restarts with another sign-in link.
+async function stale() {
+  let respond = forward;
+  const proxy = (await serve((asked, answer) => respond(asked, answer))) + new URL(base).pathname;
+  await refreshOften();
+  await page.setViewportSize({ width: 390, height: 700 });
+  for (const path of [DEAD_LIST, "/find?q=order.placed.v1", "/plan?dead=0s"]) {
+    await page.goto(proxy + path);
+    await page.evaluate(() => {
+      getSelection().selectAllChildren(document.querySelector("h1"));
+      scrollTo(0, 2000);
+    });
+    for (const [failure, message] of [[(_, answer) => answer.destroy(), /not responding.*new sign-in link/], [status(401), /expired.*new sign-in link/]]) {
+      respond = failure;
+      await page.locator(".stale #trouble").getByText(message).waitFor();
+      const { y } = await page.locator("#trouble").boundingBox();
+      assert(y >= 0 && y < 600, `the warning is at ${y} px on ${path}`);
+      if (path === DEAD_LIST) await screenshot("stale", false);
+      respond = forward;
+      await page.locator("body:not(.stale)").waitFor();
+    }
+    assert.equal(await page.evaluate(() => getSelection().toString()), await page.locator("h1").innerText());
+  }
+}
+
+async function signedIn() {
+  assert.equal((await page.goto(link)).url(), base);
+}
+
+async function parked() {
+  await follow("Blocked keys");
+  await screenshot("parked-keys");
+  await page.setViewportSize({ width: 390, height: 800 });
+  await screenshot("parked-keys-phone");
+  const row = page.locator("tr", { hasText: "account-7" });
+  assert.match(await row.innerText(), /the account is closed[^]*parked/);
+  await click(row.getByText("account-7"));
+  await screenshot("parked-delivery-phone", false);
+  const top = async (name) => (await page.getByRole("heading", { name }).boundingBox()).y;
+  assert((await top("History")) < (await top("Payload")));
+  await page.goBack();
+  await click(row.getByText("Requeue…"));
+  await screenshot("parked-plan-phone");
+  await confirm(/1 requeued/);
+  await screenshot("parked-done-phone");
+  await follow("Go back");
+  assert.match(await page.title(), /^Blocked keys/);
+  assert.equal(await row.getByText("parked").count(), 0);
+}
+
+async function longKey() {
+  await page.goto(`${base}/delivery?id=ledger.book%23b-1`);
+  await click(page.getByText("Pause this key…"));
+  await screenshot("long-key-plan", false);
+  await confirm(/Paused/);
+  await follow("Overview");
+  await screenshot("long-key-overview", false);
+  await click(page.locator(".needs li", { hasText: "Paused by" }).getByText("View deliveries"));
+  assert.match(await shown(), /b-2/);
+  await page.goBack();
+  await click(page.getByText("Resume this key…"));
+  await confirm(/Resumed/);
+  await page.goto(`${base}/deliveries?status=dead&handler=ledger.book`);
+  await click(page.locator("td.wide a", { hasText: "üü" }));
+  await click(page.getByRole("button", { name: "Filter" }));
+  await click(page.getByText("Requeue all…"));
+  assert.match(await shown(), /only events with key üü/);
+  await confirm(/1 requeued/);
+}
+
 try {
-  await { mend, look, interrupted, live, expired, unordered }[play]();
+  await { mend, look, interrupted, live, expired, unordered, repeat, fields, selection, stale, signedIn, parked, longKey }[play]();
 } finally {
   await browser.close();
 }

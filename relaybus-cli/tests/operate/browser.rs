@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::process::Command;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use relaybus::recurring::{Recurring, cron};
@@ -10,7 +11,7 @@ use relaybus_servers::{Process, run, tools};
 use relaybus_stores::SqliteStore;
 use serde::{Deserialize, Serialize};
 
-use crate::incident_drill::{Evening, HOSTILE, SECRET, installed};
+use crate::incident_drill::{Evening, HOSTILE, SECRET, installed, until};
 use crate::subscriptions::subscribe;
 
 const CHROMIUM: &str = "chromium-headless-shell";
@@ -125,6 +126,94 @@ fn the_dashboard_can_abandon_or_continue_an_interrupted_discard_of_dead_letters(
     evening.interrupt_a_discard();
     browse(&evening, "interrupted", "on");
     assert_eq!(evening.dead(), 0);
+}
+
+#[test]
+fn going_back_to_a_confirmed_plan_does_not_repeat_it() {
+    let evening = Evening::on_sqlite();
+    browse(&evening, "repeat", "on");
+    assert_eq!(
+        evening
+            .sh(0, "relaybus actions")
+            .matches("requeued")
+            .count(),
+        1
+    );
+}
+
+#[test]
+fn a_plan_covers_exactly_what_its_form_shows() {
+    let evening = Evening::on_sqlite();
+    browse(&evening, "fields", "on");
+    browse(&Evening::on_sqlite(), "fields", "off");
+    let plan: &str = "relaybus dead requeue billing.invoice --first 1,000 --dry-run";
+    assert!(evening.sh(0, plan).contains("120 dead letters"));
+}
+
+#[test]
+fn the_selection_follows_its_delivery_while_dead_letters_arrive() {
+    browse(&Evening::on_sqlite(), "selection", "on");
+}
+
+#[test]
+fn every_page_shows_that_it_is_stale_and_how_to_sign_in_again() {
+    browse(&Evening::on_sqlite(), "stale", "on");
+}
+
+#[test]
+fn the_used_sign_in_link_opens_the_dashboard_in_the_browser_that_used_it() {
+    browse(&Evening::on_sqlite(), "signedIn", "on");
+}
+
+#[derive(Event, Serialize, Deserialize)]
+#[event("entry.booked.v1")]
+struct Booked {
+    lines: Vec<u32>,
+}
+
+/// Parks `key` with a dead letter, which succeeds when it is requeued. Checks that the play gets all its events handled.
+fn unpark(key: &str, play: &str) {
+    let (evening, calls) = (Evening::on_sqlite(), Arc::new(Mutex::new(Vec::new())));
+    let seen: Arc<Mutex<Vec<String>>> = calls.clone();
+    let book = Handler::new("ledger.book", move |event: Envelope<Booked>, _| {
+        let mut seen = seen.lock().unwrap();
+        seen.push(event.id.to_string());
+        std::future::ready(match seen.len() {
+            1 => Err(Error::non_retryable("the account is closed")),
+            _ => Ok(()),
+        })
+    });
+    let bus = evening.runtime.block_on(async {
+        let store = SqliteStore::builder(evening.folder.path().join("orders.db"));
+        let bus = RelayBus::builder(store.build().await.unwrap()).handler(book);
+        let bus = bus.build().unwrap();
+        for id in ["b-1", "b-2", "b-3"] {
+            let lines: Vec<u32> = (0..200).collect();
+            let publish = bus.publish_detached(Booked { lines });
+            publish.id(id).key(key).await.unwrap();
+        }
+        bus.drain().await.unwrap();
+        bus.start().await.unwrap();
+        bus
+    });
+    browse(&evening, play, "on");
+    until(|| {
+        let calls = calls.lock().unwrap();
+        (*calls == ["b-1", "b-1", "b-2", "b-3"])
+            .then_some(())
+            .ok_or(format!("{calls:?}"))
+    });
+    evening.runtime.block_on(bus.stop()).unwrap();
+}
+
+#[test]
+fn an_operator_gets_from_a_parked_key_to_its_requeue_on_a_phone() {
+    unpark("account-7", "parked");
+}
+
+#[test]
+fn the_actions_and_the_list_of_a_key_of_60_kb_work() {
+    unpark(&"ü".repeat(30_000), "longKey");
 }
 
 fn every_action(scripts: &str) {

@@ -8,6 +8,7 @@
     reason = "tests of real processes, in real time"
 )]
 
+mod blocked_keys;
 mod blocker;
 mod browser;
 mod causes;

@@ -13,25 +13,39 @@ use crate::actions;
 use crate::request::{AuthorizedRequest, ROWS, packed, unpacked};
 use crate::view::frame::Page;
 use crate::view::icons;
-use crate::view::parts::{Mood, card, more, prose, state};
+use crate::view::parts::{Mood, card, more, prose, short, state};
 use crate::view::tables::table;
 
 /// An unfinished action counts as interrupted after this long without progress, as it does on the overview.
 const INTERRUPTED_AFTER: Duration = Duration::from_secs(60);
+/// How many recent actions are searched for a plan that has run. An older plan is shown again, but does not run again.
+const MAX_ACTIONS_SEARCHED: usize = 100;
+/// The length to which a plan's lines are cut, because they can quote a long key.
+const MAX_LINE_CHARS: usize = 300;
 
 pub(super) async fn plan(request: &AuthorizedRequest) -> Result<Page> {
     if let Some(number) = request.value("continue")? {
         return go_on(request, number).await;
     }
-    let plan = actions::plan(request, asked_for(request).await?).await?;
+    actions::admit(request)?;
+    let id: String = request.needed("plan")?;
+    let recent: Vec<ActionRecord> = request.admin.actions(None, MAX_ACTIONS_SEARCHED).await?;
+    if let Some(record) = recent.iter().find(|record| record.plan == id) {
+        return has_run(request, record).await;
+    }
+    let mut plan = actions::plan(request, asked_for(request).await?).await?;
+    plan.id = id;
     let verb = plan.action.verb();
     // "Cancel" beside "Cancel timer" would be ambiguous.
     let (back, decline) = match plan.action {
         Action::CancelTimer { .. } => ("/timers", "Keep timer"),
         _ => ("/", "Cancel"),
     };
+    let back: String = request
+        .back()
+        .map_or_else(|| request.to(back).0, str::to_owned);
     let form = html! {
-        form.body method="post" action=(request.to("/act")) {
+        form.body method="post" action=(request.to("/act").with("back", request.back().unwrap_or_default())) {
             @for warning in &plan.warnings { p.warning { (prose(warning)) "." } }
             @if let Action::Discard { .. } = &plan.action {
                 p { "Downloads from the dashboard are redacted. For a complete copy, first run:" }
@@ -40,19 +54,61 @@ pub(super) async fn plan(request: &AuthorizedRequest) -> Result<Page> {
             @if plan.count.is_some_and(Count::is_zero) {
                 p { "There is nothing to do." }
             } @else {
-                @if !plan.notes.is_empty() { ul.promise { @for note in &plan.notes { li { (icons::CHECK) (note) } } } }
+                @if !plan.notes.is_empty() { ul.promise { @for note in &plan.notes { li { (icons::CHECK) (short(note, MAX_LINE_CHARS)) } } } }
                 input type="hidden" name="plan" value=(packed(&plan));
                 label.field { "Reason" input name="reason" maxlength="500" value=[request.text("reason")]; }
                 (typed(plan.number_to_type()))
-                div.row { button.btn.main { (verb) } a.btn href=(request.to(back)) { (decline) } }
+                div.row { button.btn.main { (verb) } a.btn href=(back) { (decline) } }
             }
         }
         (plan_options(request, &plan.action))
     };
-    let body = html! { div.confirm { (card(&plan.summary, html! {}, form)) } };
+    let body =
+        html! { div.confirm { (card(&short(&plan.summary, MAX_LINE_CHARS), html! {}, form)) } };
     Ok(Page::new(format!("{verb}?"), plan.action.command(), body)
         .lead(html! { "Nothing has changed yet." })
         .still())
+}
+
+async fn has_run(request: &AuthorizedRequest, record: &ActionRecord) -> Result<Page> {
+    let now: Timestamp = request.admin.now().await?;
+    let again = html! { @if request.form.is_empty() { a.btn href=(request.but("plan", "")) { "Make a new plan…" } } };
+    let body: Markup = outcome(request, record, now, again).await?;
+    let lead = html! { (record.actor) " confirmed it at " (time(record.at, now)) ", as action " (record.number) "." };
+    Ok(Page::new("This plan has run", "relaybus actions", body)
+        .lead(lead)
+        .still())
+}
+
+/// The result of an action, with the ways to continue from it.
+async fn outcome(
+    request: &AuthorizedRequest,
+    record: &ActionRecord,
+    now: Timestamp,
+    more: Markup,
+) -> Result<Markup> {
+    let trial: Markup = trial(request, Some(record), now).await?;
+    let delivery: Option<&DeliveryId> = match (&record.action, &record.tried[..]) {
+        (
+            Action::RunNow { delivery }
+            | Action::GiveUp { delivery }
+            | Action::Deliver { delivery },
+            _,
+        )
+        | (_, [delivery]) => Some(delivery),
+        _ => None,
+    };
+    let links = html! {
+        @if let Some(id) = delivery { a.btn href=(request.to_delivery(id)) { "Open delivery" } }
+        @if let Some(back) = request.back() { a.btn href=(back) { "Go back" } }
+        (more)
+    };
+    Ok(html! {
+        div.card.body id="done" {
+            h2 { (record.outcome) } (backfill_progress(record, now)) (trial)
+            @if !links.0.is_empty() { div.row.after { (links) } }
+        }
+    })
 }
 
 fn typed(count: Option<u64>) -> Markup {
@@ -119,20 +175,22 @@ async fn asked_for(request: &AuthorizedRequest) -> Result<Action> {
 }
 
 fn to(request: &AuthorizedRequest) -> Result<HandlerId> {
-    HandlerId::new(request.needed::<String>("to")?.trim())
+    HandlerId::new(request.needed::<String>("to")?)
 }
 
 pub(super) async fn record(request: &AuthorizedRequest, overview: &Overview) -> Result<Page> {
     let (now, done) = (overview.read_at, request.value::<u64>("done")?);
     let actions = request.admin.actions(request.value("after")?, ROWS).await?;
-    let done = actions.iter().find(|record| Some(record.number) == done);
-    let trial = trial(request, done, now).await?;
+    let done: Markup = match actions.iter().find(|record| Some(record.number) == done) {
+        Some(record) => outcome(request, record, now, html! {}).await?,
+        None => html! {},
+    };
     let rows = actions.iter().map(|record| {
         [
             html! { (time(record.at, now)) div.muted { "action " (record.number) } },
             html! {
                 b { (record.actor) } @if !record.reason.is_empty() { ": " bdi { (record.reason) } }
-                div.mono.muted { (record.action.command()) }
+                div.mono.muted { (short(record.action.command(), 1_000)) }
             },
             html! {
                 (record.outcome)
@@ -151,7 +209,7 @@ pub(super) async fn record(request: &AuthorizedRequest, overview: &Overview) -> 
     ];
     let body = html! {
         div.stack {
-            @if let Some(record) = done { div.card.body id="done" { h2 { (record.outcome) } (backfill_progress(record, now)) (trial) } }
+            (done)
             div.card { (table("Actions, newest first", "The audit log is empty.", columns, rows)) }
             (more(request, "after", actions.get(ROWS - 1).map(|last| last.number)))
             @if request.may_act() { (card("Delete old events and dead letters", html! {}, purge(request))) }

@@ -5,7 +5,8 @@ use relaybus::admin::{Action, DeadLetters, Deliveries, DeliveryStatus, Retries};
 use relaybus::clock::Timestamp;
 use relaybus::{Error, Result};
 
-use crate::request::{AuthorizedRequest, packed};
+use crate::input;
+use crate::request::{AuthorizedRequest, KEY_OF, MAX_ACTION_BYTES, packed};
 use crate::view::parts::card;
 
 /// The card for the dead letters or retries that `query` lists. It is empty for other lists. Dead letters after `now`
@@ -25,8 +26,7 @@ pub(super) fn card_for(request: &AuthorizedRequest, query: &Deliveries, now: Tim
     let (title, gentle, drastic) = if query.retrying {
         let title: String = format!("All {which}retries of {handler}");
         let mut all = Retries::of(handler);
-        (all.error, all.message, all.key, all.event_type) =
-            (own.error, own.message, own.key, own.event_type);
+        (all.error, all.key, all.event_type) = (own.error, own.key, own.event_type);
         (all.since, all.until) = (own.since, own.until);
         (
             title,
@@ -36,8 +36,7 @@ pub(super) fn card_for(request: &AuthorizedRequest, query: &Deliveries, now: Tim
     } else if query.status == Some(DeliveryStatus::Dead) {
         let title: String = format!("All {which}dead letters of {handler}");
         let mut all = DeadLetters::of(handler);
-        (all.error, all.message, all.key, all.event_type) =
-            (own.error, own.message, own.key, own.event_type);
+        (all.error, all.key, all.event_type) = (own.error, own.key, own.event_type);
         (all.since, all.until) = (own.since, own.until);
         let selection: DeadLetters = all.until(now);
         (
@@ -48,23 +47,35 @@ pub(super) fn card_for(request: &AuthorizedRequest, query: &Deliveries, now: Tim
     } else {
         return html! {};
     };
+    // The actions have no message filter. It comes from the field, so that an emptied field removes it.
+    let (verb, gentle, drastic) = (drastic.verb(), packed(&gentle), packed(&drastic));
+    let method: Option<&str> = (gentle.len() > MAX_ACTION_BYTES).then_some("post");
     let form = html! {
         form.body.row.bulk id="bulk" action=(request.to("/plan")) {
-            @for (name, value) in filters(query) { input type="hidden" name=(name) value=(value); }
+            @for (name, value) in filters(request, query) { input type="hidden" name=(name) value=(value); }
             label.field { "Error contains" input name="message" size="16" value=[&query.message]; }
             button.btn formaction=(request.to("/deliveries")) { "Filter" }
-            label.field { "Only the first" input name="first" size="4" inputmode="numeric" placeholder="all"; }
-            label.field { "Spread over" input name="spread" size="6" placeholder="10 min"; }
-            button.btn.main name="action" value=(packed(&gentle)) { @if query.retrying { "Run all now…" } @else { "Requeue all…" } }
-            button.btn.danger name="action" value=(packed(&drastic)) { (drastic.verb()) " all…" }
             @if !query.retrying { button.btn.plain formaction=(request.to("/save")) { "Save as JSON lines, redacted" } }
+            div.row {
+                label.field { "Only the first" input name="first" size="4" inputmode="numeric" placeholder="all" value=[request.text("first")]; }
+                label.field { "Spread over" input name="spread" size="6" placeholder="10 min" value=[request.text("spread")]; }
+                button.btn.main name="action" value=(gentle) formmethod=[method] { @if query.retrying { "Run all now…" } @else { "Requeue all…" } }
+                button.btn.danger name="action" value=(drastic) formmethod=[method] { (verb) " all…" }
+            }
         }
     };
     card(&title, html! {}, form)
 }
 
 /// The parameters that make the list and the download select what the actions select, apart from the message.
-fn filters(query: &Deliveries) -> impl Iterator<Item = (&'static str, String)> {
+fn filters(
+    request: &AuthorizedRequest,
+    query: &Deliveries,
+) -> impl Iterator<Item = (&'static str, String)> {
+    let key = match request.text(KEY_OF) {
+        Some(event) => (KEY_OF, Some(event.to_owned())),
+        None => ("key", query.key.as_ref().map(ToString::to_string)),
+    };
     let all: [(&str, Option<String>); 7] = [
         (
             "status",
@@ -72,7 +83,7 @@ fn filters(query: &Deliveries) -> impl Iterator<Item = (&'static str, String)> {
         ),
         ("handler", query.handler.as_ref().map(ToString::to_string)),
         ("error", query.error.as_ref().map(ToString::to_string)),
-        ("key", query.key.as_ref().map(ToString::to_string)),
+        key,
         ("type", query.event_type.as_ref().map(ToString::to_string)),
         ("since", query.since.as_ref().map(ToString::to_string)),
         ("until", query.until.as_ref().map(ToString::to_string)),
@@ -94,13 +105,14 @@ pub(super) fn narrow(request: &AuthorizedRequest, mut action: Action) -> Result<
             _ => {}
         }
     }
-    let (first, spread) = (request.value::<u64>("first")?, request.duration("spread")?);
+    let first: Option<u64> = request.text("first").map(input::count).transpose()?;
+    let spread = request.duration("spread")?;
     // An ignored limit would widen the action.
     if (first.is_some() || spread.is_some())
         && !matches!(action, Action::Requeue { .. } | Action::RunRetries { .. })
     {
         return Err(Error::configuration(format!(
-            "“{}” cannot be limited to the first deliveries or spread over time: go back and clear these fields",
+            "“{}” cannot be limited to the first deliveries or spread over time: go back and choose all deliveries, without a delay",
             action.verb()
         )));
     }

@@ -41,6 +41,8 @@ pub(super) async fn page(request: &AuthorizedRequest, overview: &Overview) -> Re
             .map(|view| view.queue.handler.clone()),
         _ => handler.clone().filter(|_| !errors.kinds.is_empty()),
     };
+    let last = errors.kinds.iter().map(|kind| kind.last_at);
+    let until: Timestamp = last.fold(overview.read_at, Timestamp::max);
     let body = html! {
         div.filters {
             (pills(request, &["handler"]))
@@ -49,7 +51,7 @@ pub(super) async fn page(request: &AuthorizedRequest, overview: &Overview) -> Re
             }
         }
         div.stack {
-            @if handler.is_some() || errors.total.number() > 1 { (super::bulk::card_for(request, &all, overview.read_at)) }
+            @if handler.is_some() || errors.total.number() > 1 { (super::bulk::card_for(request, &all, until)) }
             section.card aria-label="Error groups" { (groups) }
         }
         (more(request, "after", Some(first + KINDS).filter(|next| (*next as u64) < errors.total.number())))
@@ -172,15 +174,15 @@ fn form(
     tried: Markup,
     now: Timestamp,
 ) -> Markup {
+    let until: Timestamp = now.max(kind.last_at);
     let selection = DeadLetters::of(kind.handler.clone())
         .error(kind.id)
-        .until(now);
+        .until(until);
     let tries = tried.0.is_empty() && kind.count.number() > 10;
     html! {
         form.act id={ (id) "-form" } action=(request.to("/plan")) {
             h2 { "Retry these dead letters" }
             div { (tried) }
-            input type="hidden" name="action" value=(packed(&Action::requeue(selection.clone())));
             label.choice { input type="radio" name="first" value="10" checked[tries]; span { "First 10, as a test" } }
             label.choice { input type="radio" name="first" value="" checked[!tries]; span { "All " (kind.count) } }
             label.field {
@@ -193,12 +195,12 @@ fn form(
             }
             label.field { "Reason" input name="reason" maxlength="500"; }
             ul.promise {
-                li { (icons::CHECK) "Deliveries dead-lettered after " (time(now, now)) " are not included." }
+                li { (icons::CHECK) "Deliveries dead-lettered after " (time(until, now)) " are not included." }
                 li { (icons::CHECK) "Events with the same key run in order." }
             }
             div.row {
-                button.btn.main.grow { "Requeue…" }
-                a.btn.danger href=(request.to_plan(&Action::Discard { selection })) { "Discard…" }
+                button.btn.main.grow name="action" value=(packed(&Action::requeue(selection.clone()))) { "Requeue…" }
+                button.btn.danger name="action" value=(packed(&Action::Discard { selection })) { "Discard…" }
             }
         }
     }

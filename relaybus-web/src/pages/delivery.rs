@@ -11,7 +11,7 @@ use crate::request::{AuthorizedRequest, packed};
 use crate::view::frame::Page;
 use crate::view::icons;
 use crate::view::parts::{
-    Mood, allow_unknown, button, card, delivery_state, or_dash, prose, state,
+    allow_unknown, button, card, delivery_state, or_dash, prose, status_state,
 };
 use crate::view::payload::payload;
 use crate::view::tables::table;
@@ -36,7 +36,10 @@ pub(super) async fn page(request: &AuthorizedRequest) -> Result<Page> {
     let unread = || html! { p.body.soft { "Your view-only access does not include payloads." } };
     let body = html! {
         div.two {
-            div.stack { (why(request, found)) (card("Payload", raw, event.payload.as_deref().map_or_else(unread, payload))) }
+            div.stack {
+                (why(request, found))
+                div.last { (card("Payload", raw, event.payload.as_deref().map_or_else(unread, payload))) }
+            }
             div.stack {
                 (card("History", html! {}, story(found, event)))
                 (card("The event’s other handlers", html! {}, others(request, found, event)))
@@ -143,7 +146,7 @@ fn others(request: &AuthorizedRequest, found: &Explanation, event: &EventView) -
             [
                 html! { a.name href=(request.to_delivery(&id)) { (handler) } },
                 if found.possibly_removed.contains(handler) {
-                    state(Mood::Troubled, "done or removed")
+                    status_state(None)
                 } else {
                     delivery_state(found.others.iter().find(|other| other.id == id))
                 },
@@ -169,7 +172,7 @@ fn facts(request: &AuthorizedRequest, found: &Explanation, event: &EventView) ->
         dl.body.facts {
             dt { "Handler" } dd.mono { a href=(request.to("/handlers").with("id", handler)) { (handler) } }
             @if let Some(key) = &event.key {
-                dt { "Key" } dd.mono { a href=(request.to("/deliveries").with("handler", handler).with("key", key)) { (key) } }
+                dt { "Key" } dd.mono { a href=(request.to_key(&found.id, key)) { (key) } }
             }
             @if let Some(of) = &found.policy { (policy(of)) }
             dt { "Correlation" } dd.mono { (find(&event.correlation_id)) }

@@ -6,14 +6,15 @@ use maud::{Markup, html};
 use relaybus::Result;
 use relaybus::admin::words::{number, shell_word, time};
 use relaybus::admin::{
-    Action, DeliveryId, DeliveryStatus, HandlerId, NeedKind, Overview, Worker, WorkerState,
+    Action, DeadLetters, DeliveryId, DeliveryStatus, HandlerId, HeldKey, NeedKind, Overview,
+    PauseTarget, Worker, WorkerState,
 };
 use relaybus::clock::Timestamp;
 
-use crate::request::{AuthorizedRequest, PATIENCE, ROWS};
+use crate::request::{AuthorizedRequest, KEY_OF, PATIENCE, ROWS};
 use crate::view::frame::Page;
 use crate::view::parts::{
-    Mood, button, card, choice, more, needs, or_dash, pills, short, slots, state,
+    Mood, button, card, choice, more, needs, or_dash, pills, short, slots, state, status_state,
 };
 use crate::view::tables::{self, cell, error_of, table};
 
@@ -27,7 +28,7 @@ const FILTERS: [&str; 8] = [
 fn filter_form(request: &AuthorizedRequest) -> Markup {
     html! {
         form.filters.row id="filter" action=(request.to("/deliveries")) {
-            @for name in FILTERS.into_iter().filter(|name| *name != "message") {
+            @for name in FILTERS.into_iter().chain([KEY_OF]).filter(|name| *name != "message") {
                 @if let Some(value) = request.text(name) { input type="hidden" name=(name) value=(value); }
             }
             label.field { "Error contains" input name="message" value=[request.text("message")]; }
@@ -40,11 +41,10 @@ fn unfinished_scan() -> Markup {
     html! { p.body.soft { "Nothing has matched so far, but the search is not finished. Continue on the next page." } }
 }
 
-pub(super) async fn deliveries(request: &AuthorizedRequest, overview: &Overview) -> Result<Page> {
-    let (query, now) = (
-        request.deliveries(overview.read_at).await?,
-        overview.read_at,
-    );
+pub(super) async fn deliveries(request: &AuthorizedRequest) -> Result<Page> {
+    // The list is not cached, so its actions must cover more than the overview has seen.
+    let now: Timestamp = request.admin.now().await?;
+    let query = request.deliveries(now).await?;
     let page = request
         .admin
         .deliveries_within(&query, ROWS, PATIENCE)
@@ -64,7 +64,7 @@ pub(super) async fn deliveries(request: &AuthorizedRequest, overview: &Overview)
         div.filters {
             (choice(request, "status", &statuses))
             (choice(request, "since", &[("", "any time"), ("1h", "last hour"), ("24h", "last day")]))
-            (pills(request, &["handler", "key", "type", "error", "message", "until"]))
+            (pills(request, &["handler", "key", KEY_OF, "type", "error", "message", "until"]))
             @if has_actions && query.handler.is_none() {
                 @for id in handlers { a.pill href=(request.but("handler", id)) { "only " b { (id) } } }
             }
@@ -87,11 +87,11 @@ pub(super) async fn deliveries(request: &AuthorizedRequest, overview: &Overview)
     };
     let mut command = "relaybus list".to_owned();
     for name in FILTERS {
-        command.extend(
-            request
-                .text(name)
-                .map(|value| format!(" --{name}={}", shell_word(value))),
-        );
+        let value: Option<&str> = match name {
+            "key" => query.key.as_ref().map(|key| key.as_str()),
+            _ => request.text(name),
+        };
+        command.extend(value.map(|value| format!(" --{name}={}", shell_word(value))));
     }
     Ok(Page::new("Deliveries", command, body).lead(cell(
         "Grouped by handler, with the earliest due time first.",
@@ -109,40 +109,71 @@ pub(super) async fn keys(request: &AuthorizedRequest, overview: &Overview) -> Re
         .await?;
     let columns = [
         ("Key", ""),
-        ("Handler", "wide"),
-        ("Waiting", "num"),
+        ("Handler", "handler wide"),
+        ("Waiting", "num stacked"),
         ("Attempts", "num wide"),
-        ("Retry", "num wide"),
+        ("Cause", "stacked"),
+        ("Action", "num stacked"),
     ];
     let rows = page.items.iter().map(|held| {
-        let first = &held.first;
-        let retry: String = match (first.is_parked, &first.session) {
-            (true, _) => "parked".to_owned(),
-            (_, Some(_)) => "running".to_owned(),
-            _ => time(first.due_at, overview.read_at),
-        };
+        let (first, (cause, remedy)) = (&held.first, cause(held, overview.read_at));
         [
             html! {
                 a.name href=(request.to_delivery(&first.id)) { (short(&held.key, 60)) } (error_of(first))
                 span.narrow.mono { (first.id.handler()) }
-                span.narrow.muted { @if !first.is_parked && first.session.is_none() { "retry at " } (retry) }
             },
             html! { span.mono { (first.id.handler()) } },
-            cell(held.behind),
+            html! { a href=(request.to_key(&first.id, &held.key)) { (held.behind) span.narrow.inline { " waiting" } } },
             cell(first.attempts),
-            cell(retry),
+            cause,
+            html! { @if let Some(remedy) = remedy { (button(request, &remedy)) } },
         ]
+    });
+    // These problems lead to the actions on many keys at once.
+    let parks = |id: &HandlerId| {
+        page.items
+            .iter()
+            .any(|held| held.first.is_parked && held.first.id.handler() == id)
+    };
+    let related = overview.needs.iter().filter(|need| {
+        need.kind == NeedKind::Paused
+            || need.kind == NeedKind::Dead && need.handler.as_ref().is_some_and(parks)
     });
     let body = html! {
         div.stack {
-            div.card { (table("Keys whose first delivery is failing", "No keys are blocked.", columns, rows)) }
-            (needs(request, overview.needs.iter().filter(|need| need.kind == NeedKind::Paused)))
+            div.card { (table("Blocked keys", "No keys are blocked.", columns, rows)) }
+            (needs(request, related))
         }
-        (more(request, "after", page.next))
+        (more(request, "after", page.next.as_ref()))
     };
     Ok(Page::new("Blocked keys", "relaybus keys", body).lead(cell(
-        "Events with these ordering keys are waiting behind a delivery that is failing or slow, or behind a dead letter that parks the key.",
+        "Events with these ordering keys are waiting behind a dead letter that parks the key, or behind a delivery that is failing, slow, paused or not due yet.",
     )))
+}
+
+/// What a blocked key waits for, and the action that ends the wait.
+fn cause(held: &HeldKey, now: Timestamp) -> (Markup, Option<Action>) {
+    let (first, delivery) = (&held.first, held.first.id.clone());
+    if first.is_parked {
+        let requeue = Action::requeue(DeadLetters::one(&delivery));
+        (state(Mood::Dead, "parked"), Some(requeue))
+    } else if held.is_paused {
+        let (handler, key) = (delivery.handler().clone(), Some(held.key.clone()));
+        (
+            state(Mood::Paused, "paused"),
+            Some(Action::Resume(PauseTarget { handler, key })),
+        )
+    } else if first.session.is_some() {
+        (state(Mood::Waiting, "running"), None)
+    } else {
+        let next: &str = if first.attempts > 0 { "retry" } else { "due" };
+        let cause = html! { (next) " at " span.nowrap { (time(first.due_at, now)) } };
+        // The delivery's page tells whether an early retry could crash a worker.
+        (
+            cause,
+            (first.attempts == 0).then_some(Action::RunNow { delivery }),
+        )
+    }
 }
 
 pub(super) async fn workers(request: &AuthorizedRequest, overview: &Overview) -> Result<Page> {
@@ -212,14 +243,16 @@ pub(super) async fn find(request: &AuthorizedRequest, overview: &Overview) -> Re
         .find_within(text, request.text("after"), PATIENCE)
         .await?;
     let rows = found.events.iter().map(|event| {
-        let to = |handler: &_| request.to_delivery(&DeliveryId::new(Clone::clone(handler), event.id.clone()));
+        let ids: Vec<DeliveryId> = event.handlers.iter().map(|handler| DeliveryId::new(handler.clone(), event.id.clone())).collect();
+        let status = |id: &DeliveryId| found.statuses.get(id).copied();
+        let open: Option<&DeliveryId> = ids.iter().min_by_key(|id| status(id) == Some(DeliveryStatus::Completed));
         [
             html! {
-                span.name { (short(&event.id, 60)) } span.sub { (event.event_type) }
+                a.name href=[open.map(|id| request.to_delivery(id))] { (short(&event.id, 60)) } span.sub { (event.event_type) }
                 span.narrow.muted { (event.event_type) ", stored " (time(event.stored_at, now)) }
                 @if let Some(key) = &event.key { span.narrow.muted { "key " span.mono { (short(key, 40)) } } }
             },
-            html! { div.row { @for handler in &event.handlers { a.pill href=(to(handler)) { (handler) } } } },
+            html! { div.row { @for id in &ids { a.pill href=(request.to_delivery(id)) { (id.handler()) " " (status_state(status(id))) } } } },
             html! { span.mono { (short(or_dash(event.key.as_ref()), 40)) } },
             cell(time(event.stored_at, now)),
         ]

@@ -41,7 +41,7 @@ pub(crate) async fn page(request: &AuthorizedRequest, overview: &Overview) -> Re
             "/handlers" => overview::handlers(request, overview).await?,
             "/subscriptions" => subscriptions::page(request, overview).await?,
             "/figures" => overview::table(request, overview).await?,
-            "/deliveries" => lists::deliveries(request, overview).await?,
+            "/deliveries" => lists::deliveries(request).await?,
             "/delivery" => delivery::page(request).await?,
             "/dead" => dead::page(request, overview).await?,
             "/keys" => lists::keys(request, overview).await?,

@@ -14,7 +14,7 @@ use crate::request::AuthorizedRequest;
 use crate::view::charts::Series;
 use crate::view::frame::Page;
 use crate::view::parts::{
-    allow_unknown, button, card, choice, empty, handler_state, needs, or_dash,
+    allow_unknown, button, card, choice, empty, handler_state, needs, or_dash, plan_link,
 };
 use crate::view::tables::{self, cell};
 
@@ -261,7 +261,7 @@ fn facts(request: &AuthorizedRequest, overview: &Overview, view: &HandlerView) -
                     button.btn { "Hand over…" }
                 }
                 @if let Some(discard) = overview.needs.iter().filter(|need| need.concerns(view)).find_map(|need| need.discard.as_ref()) {
-                    p.after { "Only if the handler was removed permanently: " a.btn.danger href=(request.to_plan(discard)) { "Delete its deliveries…" } }
+                    div.after { "Only if the handler was removed permanently: " (plan_link(request, discard, "danger", "Delete its deliveries…")) }
                 }
             }
         }

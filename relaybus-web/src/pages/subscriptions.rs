@@ -9,7 +9,7 @@ use relaybus::clock::Timestamp;
 use crate::request::AuthorizedRequest;
 use crate::subscriptions::{self, SubscriptionView};
 use crate::view::frame::Page;
-use crate::view::parts::{Mood, button, card, state};
+use crate::view::parts::{Mood, button, card, plan_link, state};
 use crate::view::tables::{cell, table};
 
 const NO_SUBSCRIPTIONS: &str = "No subscriptions. A worker subscribes its handlers when it starts.";
@@ -173,7 +173,7 @@ pub(super) fn plan_options(request: &AuthorizedRequest, action: &Action) -> Mark
             };
             html! {
                 div.body.below {
-                    a.btn href=(request.to_plan(&other)) { @if *discard { "Keep the deliveries…" } @else { "Also discard the deliveries…" } }
+                    (plan_link(request, &other, "", if *discard { "Keep the deliveries…" } else { "Also discard the deliveries…" }))
                 }
             }
         }

@@ -82,7 +82,7 @@ pub(crate) fn frame(
                 }
                 main id="main" {
                     (bar(request, overview, &page))
-                    p id="trouble" role="status" {
+                    p id="trouble" role="status" data-sign-in-link[request.site.settings.has_sign_in_link] {
                         @if let Some(error) = &reading.error { "Not live: " (error) " (" (error.code()) ")" }
                     }
                     div.head { div { h1 { (page.title) } p { (page.lead) } } (page.tools) }
@@ -116,7 +116,14 @@ fn side(request: &AuthorizedRequest, overview: Option<&Overview>) -> Markup {
     let held = count(|all| {
         all.handlers
             .iter()
-            .map(|view| Count::up_to(view.held_keys.len() as u64, 10))
+            .map(|view| {
+                let paused = view
+                    .pauses
+                    .iter()
+                    .filter(|pause| pause.target.key.is_some());
+                let others = view.held_keys.iter().filter(|held| !held.is_paused);
+                Count::up_to(others.count() as u64, 10) + Count::Exact(paused.count() as u64)
+            })
             .sum()
     });
     let pages = [

@@ -4,11 +4,12 @@ use std::fmt::Display;
 
 use maud::{Markup, html};
 use relaybus::admin::{
-    Action, Delivery, DeliveryStatus, HandlerState, HandlerView, Need, NeedKind,
+    Action, Deliveries, Delivery, DeliveryId, DeliveryStatus, HandlerState, HandlerView, Need,
+    NeedKind,
 };
 
 use super::icons;
-use crate::request::{ALLOW_UNKNOWN, AuthorizedRequest};
+use crate::request::{ALLOW_UNKNOWN, AuthorizedRequest, MAX_ACTION_BYTES, packed};
 
 /// A state has a word and a shape, never a colour alone.
 #[derive(Clone, Copy)]
@@ -23,6 +24,7 @@ pub(crate) enum Mood {
 /// Shows the parts of a message that are between backticks as code. Backticks inside a word or a quotation belong to a
 /// user's text, and stay.
 pub(crate) fn prose(text: &str) -> Markup {
+    let text: &str = &without_long_words(text);
     let (mut parts, mut done): (Vec<Markup>, usize) = (Vec::new(), 0);
     let quoted: Option<(usize, usize)> = text.find('“').zip(text.rfind('”'));
     for (space, _) in text.match_indices(" `") {
@@ -35,6 +37,14 @@ pub(crate) fn prose(text: &str) -> Markup {
         }
     }
     html! { @for part in parts { (part) } (&text[done..]) }
+}
+
+/// Cuts the words that would fill a page, such as a key of 60 KB. The longest delivery id stays whole.
+fn without_long_words(text: &str) -> String {
+    let words = text
+        .split(' ')
+        .map(|word| short(word, if word.len() > 1_300 { 60 } else { usize::MAX }));
+    words.collect::<Vec<String>>().join(" ")
 }
 
 pub(crate) fn state(mood: Mood, word: &str) -> Markup {
@@ -63,12 +73,22 @@ pub(crate) fn handler_state(view: &HandlerView) -> Markup {
 }
 
 pub(crate) fn delivery_state(delivery: Option<&Delivery>) -> Markup {
-    match delivery.map(|delivery| (delivery.status, delivery.attempts)) {
-        None | Some((DeliveryStatus::Completed, _)) => state(Mood::Well, "done"),
-        Some((DeliveryStatus::Processing, _)) => state(Mood::Well, "processing"),
-        Some((DeliveryStatus::Pending, 0)) => state(Mood::Waiting, "pending"),
-        Some((DeliveryStatus::Pending, _)) => state(Mood::Troubled, "retrying"),
-        Some((DeliveryStatus::Dead, _)) => state(Mood::Dead, "dead"),
+    match delivery.map_or((DeliveryStatus::Completed, 0), |one| {
+        (one.status, one.attempts)
+    }) {
+        (DeliveryStatus::Pending, 1..) => state(Mood::Troubled, "retrying"),
+        (status, _) => status_state(Some(status)),
+    }
+}
+
+/// `None` stands for a delivery that an admin action may have removed.
+pub(crate) fn status_state(status: Option<DeliveryStatus>) -> Markup {
+    match status {
+        Some(DeliveryStatus::Completed) => state(Mood::Well, "done"),
+        Some(DeliveryStatus::Processing) => state(Mood::Well, "processing"),
+        Some(DeliveryStatus::Pending) => state(Mood::Waiting, "pending"),
+        Some(DeliveryStatus::Dead) => state(Mood::Dead, "dead"),
+        None => state(Mood::Troubled, "done or removed"),
     }
 }
 
@@ -96,9 +116,27 @@ pub(crate) fn short(text: impl AsRef<str>, length: usize) -> String {
 pub(crate) fn button(request: &AuthorizedRequest, action: &Action) -> Markup {
     let of_key =
         matches!(action, Action::Pause(target) | Action::Resume(target) if target.key.is_some());
+    let label: String = format!(
+        "{}{}…",
+        action.verb(),
+        if of_key { " this key" } else { "" }
+    );
+    html! { @if request.may_act() { (plan_link(request, action, "", &label)) } }
+}
+
+/// A link to the plan of an action, or a form if the action is too long for an address.
+pub(crate) fn plan_link(
+    request: &AuthorizedRequest,
+    action: &Action,
+    class: &str,
+    label: &str,
+) -> Markup {
+    let (plan, action) = (request.to("/plan"), packed(action));
     html! {
-        @if request.may_act() {
-            a.btn href=(request.to_plan(action)) { (action.verb()) @if of_key { " this key" } "…" }
+        @if action.len() <= MAX_ACTION_BYTES {
+            a.btn.(class) href=(plan.with("action", action)) { (label) }
+        } @else {
+            form method="post" action=(plan) { button.btn.(class) name="action" value=(action) { (label) } }
         }
     }
 }
@@ -168,18 +206,22 @@ fn need(request: &AuthorizedRequest, need: &Need) -> Markup {
         NeedKind::Paused => ("hold", icons::PAUSE),
         _ => ("retry", icons::WARNING),
     };
+    let headline: String = without_long_words(&need.headline);
     let around = need
         .handler
         .as_ref()
-        .and_then(|id| Some((id, need.headline.split_once(id.as_str())?)));
+        .and_then(|id| Some((id, headline.split_once(id.as_str())?)));
     html! {
         li {
             span.badge.(colour) { (icon) }
             div {
-                h2 { @if let Some((id, (before, behind))) = around { (before) code { (id) } (behind) } @else { (need.headline) } }
+                h2 { @if let Some((id, (before, behind))) = around { (before) code { (id) } (behind) } @else { (headline) } }
                 p { (prose(&need.detail)) }
             }
             div.acts {
+                @if let Some(query) = need.deliveries.as_ref().filter(|_| need.kind != NeedKind::Dead) {
+                    a.btn href=(request.to_list(query, need.delivery.as_ref().map(DeliveryId::event_id))) { "View " (listed(query)) }
+                }
                 @match (&need.delivery, &need.handler, need.safe_remedy()) {
                     (Some(id), _, Some(remedy)) if need.kind == NeedKind::Crashing => {
                         a.btn href=(request.to_delivery(id)) { "Explain" } (button(request, remedy))
@@ -187,9 +229,6 @@ fn need(request: &AuthorizedRequest, need: &Need) -> Markup {
                     (Some(id), ..) => { a.btn href=(request.to_delivery(id)) { "Explain" } }
                     (_, Some(id), _) if need.kind == NeedKind::Dead => {
                         a.btn.main href=(request.to("/dead").with("handler", id)) { "Review" }
-                    }
-                    (_, Some(id), Some(remedy)) if matches!(need.kind, NeedKind::Failing | NeedKind::Retrying) => {
-                        a.btn href=(request.to_retries(id)) { "View retries" } (button(request, remedy))
                     }
                     (.., Some(remedy)) if request.may_act() => { (button(request, remedy)) }
                     _ if need.kind == NeedKind::Impaired || need.command.starts_with("relaybus workers") => { a.btn href=(request.to("/workers")) { "View workers" } }
@@ -202,5 +241,13 @@ fn need(request: &AuthorizedRequest, need: &Need) -> Markup {
                 }
             }
         }
+    }
+}
+
+fn listed(query: &Deliveries) -> &'static str {
+    match query.status {
+        _ if query.retrying => "retries",
+        Some(DeliveryStatus::Dead) => "dead letters",
+        _ => "deliveries",
     }
 }

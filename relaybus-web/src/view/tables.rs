@@ -9,7 +9,7 @@ use relaybus::clock::Timestamp;
 
 use super::charts::spark;
 use super::parts::{delivery_state, empty, handler_state, or_dash, short, slots};
-use crate::request::{AuthorizedRequest, Link};
+use crate::request::{AuthorizedRequest, Link, key_parameter};
 
 /// `columns` are titles with the classes of their cells. Without rows there is the good `news`.
 pub(crate) fn table<const N: usize>(
@@ -66,7 +66,13 @@ pub(crate) fn handlers(request: &AuthorizedRequest, overview: &Overview, most: u
             },
             handler_state(view),
             cell(queue.waiting),
-            count_link(view.retrying, request.to_retries(id)),
+            count_link(
+                view.retrying,
+                request
+                    .to("/deliveries")
+                    .with("status", "retrying")
+                    .with("handler", id),
+            ),
             count_link(queue.dead, request.to("/dead").with("handler", id)),
             html! { span.care[view.state != HandlerState::Running] { (oldest) } },
             spark(&overview.figures, id, "l-run", |figure| figure.handled),
@@ -113,21 +119,24 @@ pub(crate) fn deliveries(
         ("Attempts", "num wide"),
         ("Due or dead at", "num wide"),
     ];
-    let only = |name, value: &str| {
+    let filter = |(name, value): (&str, &str), text: &str| {
         let list = request.to("/deliveries").with(name, value);
-        html! { a.mono href=(if request.path == "/deliveries" { request.but(name, value) } else { list }) { (short(value, 40)) } }
+        html! { a.mono href=(if request.path == "/deliveries" { request.but(name, value) } else { list }) { (short(text, 40)) } }
     };
+    let only = |name: &str, value: &str| filter((name, value), value);
     let rows = deliveries.iter().map(|delivery| {
+        let by_key = key_parameter(delivery.key.as_ref(), Some(delivery.id.event_id()));
+        let key: Option<Markup> = delivery.key.as_ref().map(|key| filter(by_key, key.as_str()));
         [
             html! {
                 a.name href=(request.to_delivery(&delivery.id)) { (short(delivery.id.event_id(), 36)) }
                 span.sub { (only("type", delivery.event_type.as_str())) }
                 (error_of(delivery))
                 span.narrow { (only("handler", delivery.id.handler().as_str())) }
-                @if let Some(key) = &delivery.key { span.narrow { span.muted { "key " } (only("key", key.as_str())) } }
+                @if let Some(key) = &key { span.narrow { span.muted { "key " } (key) } }
             },
             only("handler", delivery.id.handler().as_str()),
-            delivery.key.as_ref().map_or_else(|| cell("–"), |key| only("key", key.as_str())),
+            key.unwrap_or_else(|| cell("–")),
             delivery_state(Some(delivery)),
             cell(delivery.attempts),
             cell(time(delivery.died_at.unwrap_or(delivery.due_at), now)),

@@ -4,13 +4,14 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
+use super::deliveries::EventView;
 use super::filters::{Filter, Retries, filter_of, has_message};
 use super::words::shell_word;
 use crate::clock::Timestamp;
 use crate::duration::{in_one_unit, seconds};
 use crate::event::{EventId, EventType, OrderingKey};
 use crate::handler_id::HandlerId;
-use crate::store::operate::{DeadRange, Delivery, ErrorId, PauseTarget, StoredEvent};
+use crate::store::operate::{DeadRange, Delivery, ErrorId, PauseTarget};
 use crate::store::{DeliveryId, DeliveryStatus};
 
 /// An operation that changes the store, such as requeuing dead letters or pausing a handler.
@@ -428,9 +429,8 @@ impl DeadLetters {
     }
 
     /// Whether the selection could have matched a dead letter of this event, judging by the event alone.
-    pub(super) fn may_have_had(&self, stored: &StoredEvent) -> bool {
-        let event = &stored.envelope;
-        self.until.is_none_or(|until| stored.stored_at <= until)
+    pub(super) fn may_have_had(&self, event: &EventView) -> bool {
+        self.until.is_none_or(|until| event.stored_at <= until)
             && (self.key.is_none() || self.key == event.key)
             && self.event.iter().all(|id| *id == event.id)
             && self.event_type.iter().all(|name| *name == event.event_type)

@@ -85,10 +85,16 @@ impl Admin {
         handler: Option<&HandlerId>,
         places: Range<usize>,
     ) -> Result<ErrorKinds> {
-        self.errors_among(self.glance(handler).await?, places).await
+        let groups = self.dead_groups(handler, Timestamp::MAX).await?;
+        self.errors_among(groups, places).await
     }
 
-    pub(super) async fn glance(&self, handler: Option<&HandlerId>) -> Result<Vec<DeadGroup>> {
+    /// Reads and counts the error groups. The counts leave out what is dead-lettered after both `now` and the first query.
+    pub(super) async fn dead_groups(
+        &self,
+        handler: Option<&HandlerId>,
+        now: Timestamp,
+    ) -> Result<Vec<DeadGroup>> {
         let store = self.store();
         let mut groups: Vec<DeadGroup> = Vec::new();
         for counted in [GLANCE, CLOSER_LOOK, self.counting.limit()] {
@@ -102,14 +108,18 @@ impl Admin {
                 break;
             }
         }
-        Ok(groups)
+        let counted = groups
+            .into_iter()
+            .map(|group| self.fully_counted(group, now));
+        answers(counted.collect()).await
     }
 
-    /// Completes the count of a group that [`Admin::glance`] has cut short.
-    async fn fully_counted(&self, mut group: DeadGroup) -> Result<DeadGroup> {
+    /// Completes the count of a group that was cut short.
+    async fn fully_counted(&self, mut group: DeadGroup, now: Timestamp) -> Result<DeadGroup> {
         if matches!(group.count, Count::AtLeast(GLANCE | CLOSER_LOOK)) {
             let range = DeadLetters::of(group.handler.clone())
                 .error(group.error_id)
+                .until(now.max(group.last_at))
                 .range();
             group.count = self.store().count_dead(&range, self.counting).await?;
         }
@@ -118,17 +128,10 @@ impl Admin {
 
     pub(super) async fn errors_among(
         &self,
-        groups: Vec<DeadGroup>,
+        mut groups: Vec<DeadGroup>,
         places: Range<usize>,
     ) -> Result<ErrorKinds> {
         let total = Count::up_to(groups.len() as u64, KINDS as u64);
-        let mut groups: Vec<DeadGroup> = answers(
-            groups
-                .into_iter()
-                .map(|group| self.fully_counted(group))
-                .collect(),
-        )
-        .await?;
         groups.sort_by_key(|group| Reverse((group.count.number(), group.last_at, group.error_id)));
         groups.truncate(places.end.min(KINDS));
         groups.drain(..places.start.min(groups.len()));

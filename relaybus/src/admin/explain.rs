@@ -25,7 +25,7 @@ use crate::store::operate::{Chain, Count, Delivery, Listing, Pause, PauseTarget,
 use crate::store::{DeliveryId, DeliveryStatus, RateLimits};
 
 /// How many recent admin actions `explain` searches for one that may have removed the delivery.
-const MAX_ACTIONS_SEARCHED: usize = 100;
+pub(super) const MAX_ACTIONS_SEARCHED: usize = 100;
 /// The maximum number of deliveries that are counted ahead of the explained one.
 const AHEAD: usize = 200;
 
@@ -110,13 +110,14 @@ impl Admin {
         if event.is_some() && (delivery.is_none() || !gone.is_empty()) {
             actions = self.actions(None, MAX_ACTIONS_SEARCHED).await?;
         }
-        let possibly_removed: Vec<HandlerId> = event
+        let view: Option<EventView> = event.as_ref().map(|event| self.view_of(event));
+        let possibly_removed: Vec<HandlerId> = view
             .as_ref()
             .map_or_else(Vec::new, |event| removed(&gone, event, &actions));
-        let (why, behind) = match (&event, &delivery) {
+        let (why, behind) = match (event.as_ref().zip(view.as_ref()), &delivery) {
             (None, _) => (Why::Unknown, Count::default()),
-            (Some(event), None) => (why_absent(id.handler(), event, actions), Count::default()),
-            (Some(event), Some(delivery)) => self.why_present(delivery, event, &facts).await?,
+            (Some((_, view)), None) => (why_absent(id.handler(), view, actions), Count::default()),
+            (Some((event, _)), Some(delivery)) => self.why_present(delivery, event, &facts).await?,
         };
         let (mut sentence, mut remedies) = (why.sentence(now), why.remedies(id));
         if let (Why::NotAddressed, Some(event)) = (&why, &event)
@@ -148,7 +149,7 @@ impl Admin {
             why,
             delivery,
             behind,
-            event: event.map(|event| self.view_of(&event)),
+            event: view,
             others,
             possibly_removed,
             policy: facts.policy(id.handler()).cloned(),
@@ -284,7 +285,7 @@ fn may_rerun(why: &Why) -> bool {
     )
 }
 
-fn why_absent(handler: &HandlerId, event: &StoredEvent, mut actions: Vec<ActionRecord>) -> Why {
+fn why_absent(handler: &HandlerId, event: &EventView, mut actions: Vec<ActionRecord>) -> Why {
     actions.retain(|record| may_have_removed(record, handler, event));
     if !event.handlers.contains(handler) && actions.is_empty() {
         return Why::NotAddressed;
@@ -292,7 +293,7 @@ fn why_absent(handler: &HandlerId, event: &StoredEvent, mut actions: Vec<ActionR
     Why::Done { actions }
 }
 
-fn removed(gone: &[&HandlerId], event: &StoredEvent, actions: &[ActionRecord]) -> Vec<HandlerId> {
+fn removed(gone: &[&HandlerId], event: &EventView, actions: &[ActionRecord]) -> Vec<HandlerId> {
     let was_touched = |handler: &&HandlerId| {
         actions
             .iter()
@@ -301,21 +302,24 @@ fn removed(gone: &[&HandlerId], event: &StoredEvent, actions: &[ActionRecord]) -
     gone.iter().copied().filter(was_touched).cloned().collect()
 }
 
-fn may_have_removed(record: &ActionRecord, handler: &HandlerId, event: &StoredEvent) -> bool {
+pub(super) fn may_have_removed(
+    record: &ActionRecord,
+    handler: &HandlerId,
+    event: &EventView,
+) -> bool {
     let is_addressed: bool = event.handlers.contains(handler);
     let concerns_it: bool = match &record.action {
         Action::Discard { selection } if is_addressed => {
-            selection.handler == *handler && selection.may_have_had(event)
+            selection.handler == *handler
+                && selection.may_have_had(event)
+                && record.may_have_discarded(&event.id)
         }
         Action::Unsubscribe {
             handler: retired,
             event_type,
             discard: true,
         } if is_addressed => {
-            retired == handler
-                && event_type
-                    .iter()
-                    .all(|name| *name == event.envelope.event_type)
+            retired == handler && event_type.iter().all(|name| *name == event.event_type)
         }
         Action::HandOver { from, to } if !is_addressed => {
             from == handler && event.handlers.contains(to)

@@ -1,21 +1,28 @@
 //! Searches by event id or id prefix, ordering key, handler, trace id, or text.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use serde::Serialize;
 
 use super::deliveries::{Deliveries, EventView};
+use super::explain::{MAX_ACTIONS_SEARCHED, may_have_removed};
 use super::handle::Admin;
 use super::names::{is_uuid, nearest, pasted, spellings};
+use super::records::ActionRecord;
+use super::selection::BATCH;
 use crate::clock::Timestamp;
 use crate::error::Result;
 use crate::event::{EventId, OrderingKey};
 use crate::handler_id::HandlerId;
 use crate::store::operate::bodies::{EVENTS_AT_ONCE, with_body};
-use crate::store::operate::{Delivery, EventSearch, StoredEvent};
+use crate::store::operate::{Delivery, EventSearch, Page, StoredEvent, invalid_cursor};
+use crate::store::{DeliveryId, DeliveryStatus};
 
 /// How long one search spends scanning events.
 const BUDGET: Duration = Duration::from_millis(500);
+/// How long a search scans ahead for exact matches, before it returns the first event that only contains the text.
+const LOOK_AHEAD: Duration = Duration::from_secs(3);
 /// A search stops after this many results of each type.
 pub(super) const ENOUGH: usize = 20;
 /// The minimum length of an id prefix. Shorter prefixes match too many ids.
@@ -33,10 +40,12 @@ pub struct Found {
     /// The unfinished deliveries whose ordering key equals the search text. If there are many, only the first few are
     /// included.
     pub deliveries: Vec<Delivery>,
-    /// The events that match the search text. The search first looks for event ids that equal or start with the text.
-    /// It then looks for events whose ordering key, type, trace id, correlation id or causation id equals the text, or
-    /// whose payload or headers contain it. These comparisons ignore case.
+    /// The events that match the search text. First come those whose id equals or starts with the text. Next are those
+    /// whose ordering key, type, correlation id or causation id equals the text, and last those whose payload or headers
+    /// contain it. These comparisons ignore case. Payloads of more than 20 KiB are searched, but not included.
     pub events: Vec<EventView>,
+    /// The status of the events' deliveries. A delivery that an admin action may have removed has no entry.
+    pub statuses: BTreeMap<DeliveryId, DeliveryStatus>,
     /// The number of events that the search scanned for the text.
     pub searched: u64,
     /// The time at which the oldest event that the search scanned was stored. This is how far back the search went only
@@ -70,6 +79,7 @@ impl Found {
         self.handlers.extend(later.handlers);
         self.deliveries.extend(later.deliveries);
         self.events.extend(later.events);
+        self.statuses.extend(later.statuses);
         self.searched += later.searched;
         self.searched_back_to = self
             .searched_back_to
@@ -109,6 +119,7 @@ impl Admin {
     /// The search starts with indexed lookups, such as by event id. It then scans events for up to half a second,
     /// from newest to oldest if the store has that order (see [`Found::is_newest_first`]). To continue the scan, pass the
     /// [`Found::next`] of the previous call as `after`.
+    /// Before it returns the first event that only contains the text, it scans ahead for exact matches, for up to three seconds.
     /// Redacted fields, and data above the caller's access level, are not searched.
     ///
     /// # Errors
@@ -129,10 +140,7 @@ impl Admin {
         if after.is_none() {
             self.look_up(text, &mut found).await?;
             for event in &by_id {
-                let whole = with_body(self.store(), event.clone()).await?;
-                found
-                    .events
-                    .extend(whole.map(|event| self.view_of(&event).without_large_body()));
+                found.events.extend(self.summary_of(event).await?);
             }
         }
         // Other events refer to this one by its whole id, however the search spelled it.
@@ -146,31 +154,98 @@ impl Admin {
             .map_or(pasted(text), |event| event.envelope.id.as_str())
             .to_lowercase();
         found.named_at = named.map(|event| event.stored_at);
-        let is_new =
-            |event: &&StoredEvent| by_id.iter().all(|own| own.envelope.id != event.envelope.id);
+        let by_id: Vec<EventId> = by_id.into_iter().map(|event| event.envelope.id).collect();
+        let mut scan = Scan::resume(wanted, by_id, after)?;
+        self.scan_events(&mut scan, &mut found).await?;
+        found.statuses = self.statuses(&found.events).await?;
+        Ok(found)
+    }
+
+    async fn scan_events(&self, scan: &mut Scan, found: &mut Found) -> Result {
         let deadline = self.clock.monotonic() + BUDGET;
-        found.next = after.map(str::to_owned);
+        let mut containing: Vec<EventView> = Vec::new();
         found.is_newest_first = self.store().lists_newest_first();
         loop {
-            let search = EventSearch::Newest(found.next.as_deref());
-            let page = self.store().events(search, EVENTS_AT_ONCE).await?;
-            for event in page.items.iter().filter(is_new) {
-                let whole = with_body(self.store(), event.clone()).await?;
-                let view = whole.and_then(|event| self.matching(&event, &wanted));
-                found.events.extend(view.map(EventView::without_large_body));
+            let page: Page<StoredEvent> = self.newest(scan.cursor.as_deref()).await?;
+            for event in &page.items {
+                if !scan.is_new(event) {
+                    continue;
+                }
+                if !is_exact(event, &scan.text) {
+                    let whole = with_body(self.store(), event.clone()).await?;
+                    containing.extend(whole.and_then(|event| self.containing(&event, &scan.text)));
+                } else if let Some(shown @ 1..) = &mut scan.shown_ahead {
+                    *shown -= 1;
+                } else {
+                    found.events.extend(self.summary_of(event).await?);
+                }
             }
             found.searched += page.items.len() as u64;
             let times = || page.items.iter().map(|event| event.stored_at);
             found.searched_back_to = times().chain(found.searched_back_to).min();
             found.reached = times().next_back().or(found.reached);
-            found.next = page.next;
-            if found.next.is_none()
-                || found.events.len() >= ENOUGH
+            scan.cursor = page.next;
+            if scan.cursor.is_none()
+                || found.events.len() + containing.len() >= ENOUGH
                 || self.clock.monotonic() >= deadline
             {
-                return Ok(found);
+                break;
             }
         }
+        // An event with this id has already been found, and comes first.
+        if !containing.is_empty() && scan.shown_ahead.is_none() && found.named_at.is_none() {
+            scan.shown_ahead = Some(self.look_ahead(scan, &mut found.events).await?);
+        }
+        found.events.append(&mut containing);
+        found.next = scan.next();
+        Ok(())
+    }
+
+    /// Adds the exact matches beyond the scan's cursor to `exact`, and returns their number.
+    async fn look_ahead(&self, scan: &Scan, exact: &mut Vec<EventView>) -> Result<usize> {
+        let deadline = self.clock.monotonic() + LOOK_AHEAD;
+        let (mut cursor, before) = (scan.cursor.clone(), exact.len());
+        while cursor.is_some() && exact.len() < ENOUGH && self.clock.monotonic() < deadline {
+            let page: Page<StoredEvent> = self.newest(cursor.as_deref()).await?;
+            for event in &page.items {
+                if scan.is_new(event) && is_exact(event, &scan.text) {
+                    exact.extend(self.summary_of(event).await?);
+                }
+            }
+            cursor = page.next;
+        }
+        Ok(exact.len() - before)
+    }
+
+    async fn newest(&self, cursor: Option<&str>) -> Result<Page<StoredEvent>> {
+        let search = EventSearch::Newest(cursor);
+        self.store().events(search, EVENTS_AT_ONCE).await
+    }
+
+    async fn statuses(&self, events: &[EventView]) -> Result<BTreeMap<DeliveryId, DeliveryStatus>> {
+        if events.is_empty() {
+            return Ok(BTreeMap::new());
+        }
+        let actions: Vec<ActionRecord> = self.actions(None, MAX_ACTIONS_SEARCHED).await?;
+        let mut statuses: BTreeMap<DeliveryId, DeliveryStatus> = BTreeMap::new();
+        let mut ids: Vec<DeliveryId> = Vec::new();
+        for event in events {
+            for handler in &event.handlers {
+                let id = DeliveryId::new(handler.clone(), event.id.clone());
+                if !actions
+                    .iter()
+                    .any(|one| may_have_removed(one, handler, event))
+                {
+                    statuses.insert(id.clone(), DeliveryStatus::Completed);
+                }
+                ids.push(id);
+            }
+        }
+        for ids in ids.chunks(BATCH) {
+            let present: Vec<Delivery> = self.store().locate_deliveries(ids).await?;
+            statuses.extend(present.into_iter().map(|one| (one.id, one.status)));
+        }
+        Ok(statuses)
     }
 
     async fn look_up(&self, text: &str, found: &mut Found) -> Result {
@@ -228,25 +303,20 @@ impl Admin {
         Ok(store.events(EventSearch::Prefix(text), ENOUGH).await?.items)
     }
 
-    /// `text` is in lower case.
-    fn matching(&self, stored: &StoredEvent, text: &str) -> Option<EventView> {
+    async fn summary_of(&self, stored: &StoredEvent) -> Result<Option<EventView>> {
+        let whole: Option<StoredEvent> = with_body(self.store(), stored.clone()).await?;
+        Ok(whole.map(|event| self.view_of(&event).without_large_body()))
+    }
+
+    /// Returns the event if what the caller may see of it contains `text`, which is in lower case.
+    fn containing(&self, stored: &StoredEvent, text: &str) -> Option<EventView> {
         let event = &stored.envelope;
-        let names: [Option<&str>; 4] = [
-            event.key.as_ref().map(OrderingKey::as_str),
-            Some(event.event_type.as_str()),
-            Some(&event.correlation_id),
-            event.causation_id.as_deref(),
-        ];
-        let is_named: bool = names
-            .iter()
-            .flatten()
-            .any(|name| name.to_lowercase() == text);
         let quoted = serde_json::Value::from(text).to_string();
         let has_it = |json: &str| {
             let json: String = searchable(json);
             json.contains(text) || json.contains(&quoted[1..quoted.len() - 1])
         };
-        if !is_named && !has_it(event.payload.as_str()) && !has_it(event.headers.as_json()) {
+        if !has_it(event.payload.as_str()) && !has_it(event.headers.as_json()) {
             return None;
         }
         let view = self.view_of(stored);
@@ -255,8 +325,57 @@ impl Admin {
             .iter()
             .chain(view.headers.values())
             .any(|shown| has_it(shown));
-        (is_named || is_seen || view.trace_id.as_deref() == Some(text)).then_some(view)
+        (is_seen || view.trace_id.as_deref() == Some(text)).then(|| view.without_large_body())
     }
+}
+
+/// What a scan of the events looks for, and how far it has come.
+struct Scan {
+    /// In lower case.
+    text: String,
+    /// The events that were found by their ids.
+    by_id: Vec<EventId>,
+    /// The store's cursor.
+    cursor: Option<String>,
+    /// How many exact matches beyond the cursor were already returned. `None` until the search has looked ahead.
+    shown_ahead: Option<usize>,
+}
+
+impl Scan {
+    fn resume(text: String, by_id: Vec<EventId>, after: Option<&str>) -> Result<Self> {
+        let place = after.map(|after| after.split_once(':').ok_or_else(|| invalid_cursor(after)));
+        let place: Option<(&str, &str)> = place.transpose()?;
+        Ok(Self {
+            text,
+            by_id,
+            cursor: place.map(|(_, cursor)| cursor.to_owned()),
+            shown_ahead: place.and_then(|(shown, _)| shown.parse().ok()),
+        })
+    }
+
+    fn next(&self) -> Option<String> {
+        let shown: String = self.shown_ahead.iter().map(usize::to_string).collect();
+        Some(format!("{shown}:{}", self.cursor.as_ref()?))
+    }
+
+    fn is_new(&self, event: &StoredEvent) -> bool {
+        !self.by_id.contains(&event.envelope.id)
+    }
+}
+
+/// Whether the event's key, type, correlation id or causation id is `text`, which is in lower case.
+fn is_exact(stored: &StoredEvent, text: &str) -> bool {
+    let event = &stored.envelope;
+    let names: [Option<&str>; 4] = [
+        event.key.as_ref().map(OrderingKey::as_str),
+        Some(event.event_type.as_str()),
+        Some(&event.correlation_id),
+        event.causation_id.as_deref(),
+    ];
+    names
+        .iter()
+        .flatten()
+        .any(|name| name.to_lowercase() == text)
 }
 
 /// The text of a JSON document in lower case, with the escapes that can hide a match decoded.

@@ -55,7 +55,8 @@ pub struct HandlerView {
     /// out brief failures, a key is listed only in two cases. Either the failing delivery has failed more than twice,
     /// or its retry is due at least a minute after the delivery was stored.
     ///
-    /// Up to ten keys that are parked by a dead letter come before these.
+    /// Up to ten keys that are parked by a dead letter come before these. Up to ten more wait for a delivery that has not
+    /// failed, but is not due yet.
     pub held_keys: Vec<HeldKey>,
     /// The limit of concurrent calls on all workers together.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -102,8 +103,8 @@ pub enum HandlerState {
     /// Most of the handler's recent attempts failed. A handler that has retries stays in this state until most of its
     /// latest attempts succeed.
     Failing,
-    /// An ordering key is blocked: events are waiting behind a failing delivery with the same key.
-    /// A key that is parked by a dead letter also has this effect.
+    /// An ordering key is blocked: events are waiting behind a delivery with the same key that is failing, parked or
+    /// not due yet.
     KeyHeld,
     /// No live worker runs the handler.
     NoWorker,
@@ -157,10 +158,15 @@ impl Scene {
         let claiming: Vec<&Worker> = claiming(&self.workers, id);
         let reports = claiming.iter().filter_map(|worker| worker.report_of(id));
         let policy: Option<&HandlerPolicy> = reports.clone().next().map(|report| &report.policy);
+        // A rate limit postpones deliveries too, and is not a problem.
+        let is_limited: bool = self.rate_limits.iter().any(|limit| limit.handler == *id);
         held_keys.retain(|HeldKey { first, behind, .. }| {
             let lasts = first.attempts > 2 || first.due_at.since(first.stored_at) >= MINUTE;
-            first.is_parked || lasts && !behind.is_zero()
+            first.is_parked || lasts && !behind.is_zero() && (first.attempts > 0 || !is_limited)
         });
+        held_keys
+            .iter_mut()
+            .for_each(|held| held.note_pause(&self.pauses));
         let mut view = HandlerView {
             state: HandlerState::Running,
             policy: policy.cloned(),
@@ -199,7 +205,7 @@ impl Scene {
         let blocking = view
             .held_keys
             .iter()
-            .filter(|held| !held.first.is_parked)
+            .filter(|held| !held.first.is_parked && held.first.attempts > 0)
             .count() as u64;
         let has_retries: bool = retries.all.number() > blocking;
         let stays_failing: bool = match self.figures.latest_attempts(&queue.handler) {

@@ -1,6 +1,7 @@
 //! Lists blocked ordering keys and pauses.
 
 use std::cmp::Reverse;
+use std::collections::HashSet;
 
 use serde::Serialize;
 
@@ -11,7 +12,7 @@ use crate::error::Result;
 use crate::event::OrderingKey;
 use crate::handler_id::HandlerId;
 use crate::reports::LongRun;
-use crate::store::operate::{Count, Delivery, Listing, Page, Pause, Queue};
+use crate::store::operate::{Chain, Count, Counting, Delivery, Listing, Page, Pause, Queue};
 use crate::store::{DeliveryId, MAX_PAGE, RateLimit};
 
 /// How many of a handler's failing deliveries an overview reads.
@@ -23,20 +24,30 @@ const PARKED: &str = "##";
 /// The cursor for the first page of failing keys.
 const FIRST_FAILING: &str = "#";
 
-/// A blocked ordering key. Its first delivery has failed, and later deliveries with the key must wait for the
-/// retry (head-of-line blocking).
-/// If that delivery is a parked dead letter ([`Delivery::is_parked`]), they wait for an operator instead. If it has been
-/// running for longer than a lease, they wait for that attempt to end.
+/// A blocked ordering key. Its first delivery cannot finish now, and later deliveries with the key must wait for it
+/// (head-of-line blocking). That delivery has failed, is a parked dead letter ([`Delivery::is_parked`]), has been running
+/// for longer than a lease, or is not due yet, as in a requeue that is spread over time. Or the key is paused.
 #[doc(alias("BlockedKey", "head_of_line_blocking"))]
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "camelCase")]
 #[non_exhaustive]
 pub struct HeldKey {
     /// The ordering key.
     pub key: OrderingKey,
-    /// The failing delivery that blocks the key. The delivery's id also shows which handler is affected.
+    /// The delivery that blocks the key. The delivery's id also shows which handler is affected.
     pub first: Delivery,
-    /// The number of later deliveries with this ordering key that are waiting for the failing delivery.
+    /// The number of later deliveries with this ordering key that are waiting for that delivery.
     pub behind: Count,
+    /// Whether an operator has paused this key.
+    pub is_paused: bool,
+}
+
+impl HeldKey {
+    pub(super) fn note_pause(&mut self, pauses: &[Pause]) {
+        self.is_paused = pauses.iter().any(|Pause { target, .. }| {
+            target.handler == *self.first.id.handler() && target.key.as_ref() == Some(&self.key)
+        });
+    }
 }
 
 impl Admin {
@@ -44,8 +55,9 @@ impl Admin {
     /// deliveries must wait for a failed delivery to be retried. Within a page, the key with the most waiting
     /// deliveries comes first. `after` is the [`Page::next`] of the previous page.
     ///
-    /// Keys that are parked by a dead letter are included, and come before the failing ones. The first page also has
-    /// the keys whose events wait for an attempt that has been running for longer than a lease, as far as they fit.
+    /// Keys that are parked by a dead letter are included, and come before the failing ones. As far as they fit,
+    /// the first page also has the paused keys, the keys whose events wait for an attempt that has been running for longer
+    /// than a lease, and a sample of those whose first delivery is not due yet.
     ///
     /// # Errors
     /// Returns the store's error if a query fails.
@@ -60,11 +72,12 @@ impl Admin {
         limit: usize,
     ) -> Result<Page<HeldKey>> {
         let limit = limit.clamp(1, MAX_PAGE);
-        let mut hung: Vec<HeldKey> = match after {
-            None => self.hung_keys(handler, limit).await?,
+        let pauses: Vec<Pause> = self.pauses().await?;
+        let mut unfailed: Vec<HeldKey> = match after {
+            None => self.unfailed_keys(handler, &pauses, limit).await?,
             Some(_) => Vec::new(),
         };
-        let limit: usize = limit - hung.len();
+        let limit: usize = limit - unfailed.len();
         let mut page = match after.map(|cursor| cursor.strip_prefix(PARKED)) {
             None if limit == 0 => Page {
                 items: Vec::new(),
@@ -91,10 +104,64 @@ impl Admin {
             page.next = failing.next;
         }
         let mut items: Vec<HeldKey> = self.held_by(page.items).await?;
-        items.append(&mut hung);
+        items.append(&mut unfailed);
+        items.iter_mut().for_each(|held| held.note_pause(&pauses));
         items.sort_by_key(rank);
         let next: Option<String> = page.next;
         Ok(Page { items, next })
+    }
+
+    /// Returns up to `limit` blocked keys whose first delivery has not failed. No store has a list of those.
+    async fn unfailed_keys(
+        &self,
+        handler: Option<&HandlerId>,
+        pauses: &[Pause],
+        limit: usize,
+    ) -> Result<Vec<HeldKey>> {
+        let (store, now) = (self.store(), self.now().await?);
+        let is_asked = |id: &HandlerId| handler.is_none_or(|handler| handler == id);
+        let mut all: Vec<HeldKey> = self.hung_keys(handler, limit).await?;
+        let paused = pauses
+            .iter()
+            .filter(|pause| is_asked(&pause.target.handler));
+        let listings = paused.filter_map(|Pause { target, .. }| {
+            Some(Listing::Key(target.handler.clone(), target.key.clone()?))
+        });
+        for listing in Vec::from_iter(listings.take(COMPARED)) {
+            let first: Vec<Delivery> = store.page(&listing, None, 1).await?.items;
+            all.extend(self.held_by(first).await?);
+        }
+        for queue in store.queues(Counting::Any, now).await? {
+            if is_asked(&queue.handler) {
+                all.extend(self.held_by(self.heads_not_due(&queue, now).await?).await?);
+            }
+        }
+        let mut seen: HashSet<DeliveryId> = HashSet::new();
+        all.retain(|held| held.first.attempts == 0 && seen.insert(held.first.id.clone()));
+        all.truncate(limit);
+        Ok(all)
+    }
+
+    /// Samples the deliveries that block their keys because they are not due yet, although they have not failed.
+    async fn heads_not_due(&self, queue: &Queue, now: Timestamp) -> Result<Vec<Delivery>> {
+        if queue.waiting.is_zero() || queue.later.is_zero() {
+            return Ok(Vec::new());
+        }
+        let (store, listing) = (self.store(), Listing::Unfinished(queue.handler.clone()));
+        let mut sample: Vec<Delivery> = store.page(&listing, None, COMPARED).await?.items;
+        let mut keys: HashSet<OrderingKey> = HashSet::new();
+        sample
+            .retain(|one| one.attempts == 0 && one.key.clone().is_some_and(|key| keys.insert(key)));
+        // Some stores list the blocking deliveries first, and others those that wait behind them.
+        sample.sort_by_key(|one| one.due_at <= now);
+        let mut heads: Vec<Delivery> = Vec::new();
+        for one in sample.iter().take(WORST) {
+            let chain: Option<Chain> = store.chain(one).await?;
+            let head = chain.filter(|chain| !(chain.ahead + chain.behind).is_zero());
+            heads.extend(head.map(|chain| chain.first));
+        }
+        heads.retain(|head| head.attempts == 0 && head.due_at > now && !head.is_parked);
+        Ok(heads)
     }
 
     /// Returns up to `limit` keys that are blocked by a slow first attempt. A slow retry is among the failing deliveries.
@@ -148,9 +215,9 @@ impl Admin {
         Ok(page)
     }
 
-    /// Returns some parked keys of a handler, and the blocked keys that have failed most often. These are rarely the
-    /// next ones due.
-    pub(super) async fn worst_keys(&self, queue: &Queue) -> Result<Vec<HeldKey>> {
+    /// Returns some of a handler's keys that are parked or not due, and the blocked keys that have failed most often.
+    /// These are rarely the next ones due.
+    pub(super) async fn worst_keys(&self, queue: &Queue, now: Timestamp) -> Result<Vec<HeldKey>> {
         let (store, mut blocking) = (self.store(), Vec::new());
         if !queue.waiting.is_zero() {
             let listing = Listing::Failing(queue.handler.clone());
@@ -161,6 +228,7 @@ impl Admin {
         if !queue.dead.is_zero() {
             blocking.extend(store.parked(&queue.handler, None, WORST).await?.items);
         }
+        blocking.extend(self.heads_not_due(queue, now).await?);
         self.held_by(blocking).await
     }
 
@@ -176,6 +244,7 @@ impl Admin {
                     key,
                     first,
                     behind: chain.behind,
+                    is_paused: false,
                 });
             }
         }

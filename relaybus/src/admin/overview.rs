@@ -123,13 +123,15 @@ impl Admin {
     #[doc(alias = "status")]
     pub async fn overview(&self) -> Result<Overview> {
         let now: Timestamp = self.now().await?;
-        let (scene, handlers) = match self.scene(now).await {
+        let (scene, mut handlers) = match self.scene(now).await {
             Ok(read) => read,
             Err(error) => return Err(self.with_blocking_lock(error, now).await),
         };
-        let with_dead = handlers.iter().filter(|view| !view.queue.dead.is_zero());
-        let glances = with_dead.map(|view| self.glance(Some(&view.queue.handler)));
-        let dead_groups = answers(glances.collect()).await?.concat();
+        let with_dead = handlers
+            .iter_mut()
+            .filter(|view| !view.queue.dead.is_zero());
+        let groups = with_dead.map(|view| self.dead_groups_of(&mut view.queue, now));
+        let dead_groups = answers(groups.collect()).await?.concat();
         let needs = self.needs_in(&scene, &handlers, &dead_groups).await?;
         let recurring: Vec<RecurringSchedule> = self.recurring_at(scene.now).await?;
         let retention = self.retention_at(scene.now).await?;
@@ -234,6 +236,16 @@ impl Admin {
         Ok((scene, handlers))
     }
 
+    /// Also adds the dead letters that have arrived since `queue` was counted, so that it agrees with its groups.
+    async fn dead_groups_of(&self, queue: &mut Queue, now: Timestamp) -> Result<Vec<DeadGroup>> {
+        let groups: Vec<DeadGroup> = self.dead_groups(Some(&queue.handler), now).await?;
+        let grouped: Count = groups.iter().map(|group| group.count).sum();
+        if let (Count::Exact(dead), Count::Exact(grouped)) = (&mut queue.dead, grouped) {
+            *dead = grouped.max(*dead);
+        }
+        Ok(groups)
+    }
+
     async fn retry_counts(&self, queue: &Queue, now: Timestamp) -> Result<RetryCounts> {
         let (store, mut counts) = (self.store(), RetryCounts::default());
         if !queue.later.is_zero() {
@@ -262,7 +274,7 @@ impl Admin {
             .map(|queue| (queue.handler.clone(), queue))
             .collect();
         let views = queues.into_values().map(|queue| async move {
-            let held_keys = self.worst_keys(&queue).await?;
+            let held_keys = self.worst_keys(&queue, scene.now).await?;
             let retries: RetryCounts = self.retry_counts(&queue, scene.now).await?;
             let mut view: HandlerView = scene.view_of(queue, retries, held_keys);
             if self.is_partly_behind(&view, scene).await? {

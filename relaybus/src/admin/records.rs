@@ -9,10 +9,10 @@ use super::handle::Admin;
 use super::words::{counted, number, time};
 use crate::clock::Timestamp;
 use crate::error::{Error, Result};
-use crate::event::EventType;
+use crate::event::{EventId, EventType};
 use crate::redaction::HIDDEN;
 use crate::store::operate::{Count, Delivery, Record};
-use crate::store::{DEFAULT_PAGE, DeliveryId, DeliveryStatus, MAX_PAGE};
+use crate::store::{DEFAULT_PAGE, DeliveryId, DeliveryStatus, MAX_PAGE, stable_hash};
 
 /// An entry in the audit log: an admin action that has finished or is partly done.
 #[doc(alias = "audit_log")]
@@ -53,6 +53,18 @@ pub struct ActionRecord {
     /// The ids of the first ten dead letters that the action requeued, if it requeued any. [`Admin::trial`] reports
     /// whether those deliveries have succeeded since then.
     pub tried: Vec<DeliveryId>,
+    /// Not public API. The id of the plan that the action executed.
+    #[doc(hidden)]
+    #[serde(skip)]
+    pub plan: String,
+    /// The hashes of the event ids that a discard selected, if its entry has all of them.
+    #[serde(skip)]
+    discarded: Option<Vec<u32>>,
+}
+
+/// A collision only makes a handled delivery look as if it may have been discarded.
+pub(super) fn short_hash(event: &EventId) -> u32 {
+    stable_hash(event.as_str()) as u32
 }
 
 fn is_zero(number: &u64) -> bool {
@@ -66,6 +78,11 @@ impl ActionRecord {
     #[must_use]
     pub fn number_to_type(&self) -> Option<u64> {
         to_type(self.left_to_delete)
+    }
+
+    pub(super) fn may_have_discarded(&self, event: &EventId) -> bool {
+        let discarded = self.discarded.as_ref();
+        discarded.is_none_or(|all| all.contains(&short_hash(event)))
     }
 }
 
@@ -131,6 +148,9 @@ pub(super) struct Progress {
     pub(super) selected: u64,
     pub(super) last_due_at: Option<Timestamp>,
     pub(super) tried: Vec<DeliveryId>,
+    /// The hashes of the event ids that a discard has selected. A large discard keeps none.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(super) discarded: Vec<u32>,
     #[serde(default)]
     pub(super) stage: Stage,
     /// The event types that a backfill delivers.
@@ -223,6 +243,8 @@ impl Progress {
             skipped: self.skipped,
             is_finished: record.is_finished,
             tried: self.tried,
+            plan: self.plan,
+            discarded: Some(self.discarded).filter(|all| all.len() as u64 == self.selected),
         }
     }
 
@@ -392,7 +414,9 @@ impl Admin {
         };
         for id in &action.tried {
             let is_doubtful = later.iter().any(|other| match &other.action {
-                Action::Discard { selection } => selection.handler == *id.handler(),
+                Action::Discard { selection } => {
+                    selection.handler == *id.handler() && other.may_have_discarded(id.event_id())
+                }
                 Action::HandOver { from, .. } => from == id.handler(),
                 Action::Unsubscribe { handler, .. } => handler == id.handler(),
                 Action::Purge { dead, .. } => dead.is_some(),

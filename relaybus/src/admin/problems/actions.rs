@@ -3,6 +3,7 @@
 use super::backlog::waiting;
 use super::rank::{Cause, Problem};
 use crate::admin::action::{Action, Command};
+use crate::admin::deliveries::Deliveries;
 use crate::admin::handle::Admin;
 use crate::admin::handlers::HandlerView;
 use crate::admin::records::ActionRecord;
@@ -13,8 +14,8 @@ use crate::handler_id::HandlerId;
 use crate::reports::MINUTE;
 use crate::store::operate::{Pause, Queue};
 
-/// How many recent admin actions are searched for unfinished ones.
-const MAX_ACTIONS_SEARCHED: usize = 50;
+/// How many recent admin actions are searched for the cause of a problem.
+pub(super) const MAX_ACTIONS_SEARCHED: usize = 50;
 
 impl Admin {
     pub(super) async fn actions_and_pauses(
@@ -89,6 +90,13 @@ fn paused(queue: &Queue, pause: &Pause, now: Timestamp) -> Problem {
             format!("{detail}. {}", waiting(queue, now)),
         ),
     };
-    Problem::of_handler(Cause::Paused, handler, headline, detail)
-        .fixed_by(Action::Resume(pause.target.clone()))
+    let problem = Problem::of_handler(Cause::Paused, handler, headline, detail)
+        .fixed_by(Action::Resume(pause.target.clone()));
+    if (queue.waiting + queue.later).is_zero() {
+        return problem;
+    }
+    problem.counting(Deliveries {
+        key: pause.target.key.clone(),
+        ..Deliveries::default()
+    })
 }

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::rank::{Cause, Problem};
-use crate::admin::deliveries::waited;
+use crate::admin::deliveries::{Deliveries, waited};
 use crate::admin::handle::Admin;
 use crate::admin::handlers::{HandlerState, HandlerView, Scene};
 use crate::admin::words::{counted, number, rough_span};
@@ -87,12 +87,9 @@ pub(super) fn behind(view: &HandlerView, now: Timestamp) -> Option<Problem> {
         detail +=
             &format!(" More workers will not help, because it has a global limit ({limits}).");
     }
-    Some(Problem::of_handler(
-        Cause::Behind,
-        handler,
-        format!("{handler} is falling behind"),
-        detail,
-    ))
+    let headline: String = format!("{handler} is falling behind");
+    let problem = Problem::of_handler(Cause::Behind, handler, headline, detail);
+    Some(problem.counting(Deliveries::default()))
 }
 
 /// Describes the due deliveries, and separately those that are not due yet.

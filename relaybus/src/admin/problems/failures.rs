@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use super::actions::MAX_ACTIONS_SEARCHED;
 use super::backlog::waiting;
 use super::crashes::has_crashed_workers;
 use super::rank::{Cause, Problem};
@@ -12,12 +13,14 @@ use crate::admin::filters::Retries;
 use crate::admin::handle::Admin;
 use crate::admin::handlers::{HandlerState, HandlerView, Scene};
 use crate::admin::keys::HeldKey;
+use crate::admin::records::ActionRecord;
 use crate::admin::why::failed_times;
 use crate::admin::words::{counted, number, rough_span, span};
 use crate::clock::Timestamp;
 use crate::error::Result;
 use crate::handler_id::HandlerId;
 use crate::reports::MINUTE;
+use crate::store::DeliveryStatus;
 use crate::store::operate::{Count, DeadGroup, Delivery, Listing, PauseTarget};
 
 /// After this time without a new dead letter, its error counts as no longer occurring.
@@ -53,7 +56,9 @@ impl Admin {
             .held_keys
             .iter()
             .find(|held| !held.first.is_parked && view.state != HandlerState::Paused);
-        problems.extend(retrying.map(|held| key_blocked(view, held, scene.now)));
+        if let Some(held) = retrying {
+            problems.push(self.key_blocked(view, held, scene.now).await?);
+        }
         Ok(problems)
     }
 
@@ -81,19 +86,31 @@ impl Admin {
 
     async fn failing(&self, view: &HandlerView, now: Timestamp) -> Result<Problem> {
         let (handler, recent) = (&view.queue.handler, &view.recent);
+        // Without retries, the failures have become dead letters.
+        let has_dead: bool = recent.dead > 0 && !view.queue.dead.is_zero();
+        let (backlog, query) = match (view.retrying.is_zero(), has_dead) {
+            (false, _) => (retries(view), retries_query()),
+            (true, true) => (waiting(&view.queue, now), dead_query()),
+            (true, false) => (waiting(&view.queue, now), Deliveries::default()),
+        };
+        let (fix, effect) = match query.status {
+            Some(DeliveryStatus::Dead) => (
+                Action::requeue(DeadLetters::of(handler.clone())),
+                "runs the dead letters again",
+            ),
+            _ => (
+                Action::run_retries(Retries::of(handler.clone())),
+                "runs the retries early",
+            ),
+        };
         let detail: String = format!(
-            "In the last five minutes, {} attempts failed and {} succeeded.{} {} \
+            "In the last five minutes, {} attempts failed and {} succeeded.{} {backlog} \
              While the cause lasts, pause the handler so that deliveries do not use up their attempts. \
-             Once it is fixed, `{}` runs the retries early.",
+             Once it is fixed, `{}` {effect}.",
             number(recent.failed + recent.dead),
             number(recent.handled),
             self.example_error(handler).await?,
-            if view.retrying.is_zero() {
-                waiting(&view.queue, now)
-            } else {
-                retries(view)
-            },
-            Action::run_retries(Retries::of(handler.clone())).command()
+            fix.command()
         );
         let headline: String = format!("Most attempts of {handler} are failing");
         let target = PauseTarget {
@@ -102,6 +119,7 @@ impl Admin {
         };
         Ok(
             Problem::of_handler(Cause::Failing, handler, headline, detail)
+                .counting(query)
                 .offering(Action::Pause(target)),
         )
     }
@@ -121,7 +139,8 @@ impl Admin {
             self.example_error(handler).await?
         );
         let remedy = Action::run_retries(Retries::of(handler.clone()));
-        Ok(Problem::of_handler(cause, handler, headline, detail).fixed_by(remedy))
+        let problem = Problem::of_handler(cause, handler, headline, detail);
+        Ok(problem.counting(retries_query()).fixed_by(remedy))
     }
 
     /// The delivery that has failed most often, if it may do so for a day without blocking another.
@@ -132,8 +151,7 @@ impl Admin {
         let handler = &view.queue.handler;
         let query = Deliveries {
             handler: Some(handler.clone()),
-            retrying: true,
-            ..Deliveries::default()
+            ..retries_query()
         };
         let sample = self.unredacted(&query, SAMPLE).await?.items.into_iter();
         let is_shown = |one: &Delivery| view.held_keys.iter().any(|held| held.first.id == one.id);
@@ -152,8 +170,9 @@ impl Admin {
             pattern_in(&worst),
             retries(view)
         );
-        let problem =
-            Problem::of_handler(Cause::Retrying, handler, headline, detail).explained_by(&worst.id);
+        let problem = Problem::of_handler(Cause::Retrying, handler, headline, detail)
+            .counting(query)
+            .explained_by(&worst.id);
         Ok(Some(
             problem.offering(Action::RunNow { delivery: worst.id }),
         ))
@@ -209,8 +228,74 @@ impl Admin {
         }
         let selection = DeadLetters::of(handler.clone()).error(kind.id).until(now);
         let problem = Problem::of_handler(Cause::Dead, handler, headline, detail)
+            .counting(dead_query())
             .with_command(Command::new("dead").argument(handler));
         Ok(Some(problem.offering(Action::requeue(selection))))
+    }
+
+    async fn key_blocked(
+        &self,
+        view: &HandlerView,
+        held: &HeldKey,
+        now: Timestamp,
+    ) -> Result<Problem> {
+        let (handler, first) = (&view.queue.handler, &held.first);
+        let behind: String = counted(held.behind, "event is waiting", "events are waiting");
+        let wait: String = span(first.due_at.since(now));
+        let mut detail: String = format!("{behind} behind a delivery that ");
+        if first.attempts == 0 {
+            detail += &format!(
+                "is due in {wait}, because {}.",
+                self.why_not_due(first).await?
+            );
+        } else {
+            let limit = view.policy.as_ref().and_then(|policy| policy.attempts);
+            detail += &format!("{}.", failed_times(first.attempts, limit));
+            if first.error.is_some() {
+                detail += &format!(" It failed with “{}”.", pattern_in(first));
+            }
+            if first.due_at > now {
+                detail += &format!(" The next retry is in {wait}.");
+            }
+        }
+        if view.held_keys.len() > 1 {
+            detail += " Other keys are blocked too.";
+        }
+        let headline: String = format!("Key {} is blocked in {handler}", held.key);
+        let query = Deliveries {
+            key: Some(held.key.clone()),
+            ..Deliveries::default()
+        };
+        let problem = Problem::of_handler(Cause::KeyBlocked, handler, headline, detail)
+            .counting(query)
+            .explained_by(&first.id);
+        let delivery = first.id.clone();
+        Ok(match first.due_at > now {
+            true => problem.offering(Action::RunNow { delivery }),
+            false => problem,
+        })
+    }
+
+    /// Why a delivery that has joined its key and has no failed attempt is not due.
+    async fn why_not_due(&self, delivery: &Delivery) -> Result<String> {
+        let actions: Vec<ActionRecord> = self.actions(None, MAX_ACTIONS_SEARCHED).await?;
+        let requeue = actions.iter().find_map(|record| match &record.action {
+            Action::Requeue {
+                selection,
+                spread: Some(spread),
+                ..
+            } if selection.handler == *delivery.id.handler()
+                && selection.until >= Some(delivery.stored_at)
+                && record.updated_at.after(*spread) >= delivery.due_at =>
+            {
+                let (number, spread) = (record.number, span(*spread));
+                Some(format!(
+                    "action {number} has spread its requeue over {spread}"
+                ))
+            }
+            _ => None,
+        });
+        Ok(requeue.unwrap_or_else(|| "it was postponed".to_owned()))
     }
 
     /// A sentence that suggests unsubscribing the dead letter's type, if its handler is subscribed to it and has rejected it.
@@ -266,30 +351,16 @@ fn retries(view: &HandlerView) -> String {
     )
 }
 
-fn key_blocked(view: &HandlerView, held: &HeldKey, now: Timestamp) -> Problem {
-    let (handler, first) = (&view.queue.handler, &held.first);
-    let headline: String = format!("Key {} is blocked in {handler}", held.key);
-    let detail: String = format!(
-        "{} behind a delivery that {}.",
-        counted(held.behind, "event is waiting", "events are waiting"),
-        failed_times(
-            first.attempts,
-            view.policy.as_ref().and_then(|policy| policy.attempts)
-        )
-    );
-    let mut problem =
-        Problem::of_handler(Cause::KeyBlocked, handler, headline, detail).explained_by(&first.id);
-    if first.error.is_some() {
-        problem.need.detail += &format!(" It failed with “{}”.", pattern_in(first));
+fn retries_query() -> Deliveries {
+    Deliveries {
+        retrying: true,
+        ..Deliveries::default()
     }
-    if first.due_at > now {
-        problem.need.detail += &format!(" The next retry is in {}.", span(first.due_at.since(now)));
-        problem = problem.offering(Action::RunNow {
-            delivery: first.id.clone(),
-        });
+}
+
+fn dead_query() -> Deliveries {
+    Deliveries {
+        status: Some(DeliveryStatus::Dead),
+        ..Deliveries::default()
     }
-    if view.held_keys.len() > 1 {
-        problem.need.detail += " Other keys are blocked too.";
-    }
-    problem
 }

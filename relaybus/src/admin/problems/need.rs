@@ -3,6 +3,7 @@
 use serde::Serialize;
 
 use crate::admin::action::Action;
+use crate::admin::deliveries::Deliveries;
 use crate::admin::handlers::{HandlerState, HandlerView};
 use crate::handler_id::HandlerId;
 use crate::store::DeliveryId;
@@ -32,6 +33,10 @@ pub struct Need {
     #[doc(hidden)]
     #[serde(skip)]
     pub discard: Option<Action>,
+    /// Not public API. The query for the deliveries that the problem counts.
+    #[doc(hidden)]
+    #[serde(skip)]
+    pub deliveries: Option<Deliveries>,
 }
 
 /// The type of problem that a [`Need`] describes. The order of the variants has no meaning:
@@ -46,7 +51,7 @@ pub enum NeedKind {
     Dead,
     /// Deliveries are waiting for a handler that no live worker runs.
     NoWorker,
-    /// An ordering key is blocked: events are waiting behind a failing delivery with the same key.
+    /// An ordering key is blocked: events are waiting behind a delivery with the same key that is failing or not due yet.
     HeldUp,
     /// An attempt has been running for five minutes or more.
     Overdue,

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use super::backlog::waiting;
 use super::rank::{Cause, Problem};
 use crate::admin::action::Action;
+use crate::admin::deliveries::Deliveries;
 use crate::admin::handle::{Admin, answers};
 use crate::admin::handlers::{HandlerState, HandlerView, Scene};
 use crate::admin::words::time;
@@ -39,8 +40,7 @@ impl Admin {
                 .collect();
             Ok((&view.queue, ids))
         });
-        let samples: Vec<_> = samples.collect();
-        let mut backlogs: Vec<(&Queue, Vec<EventId>)> = answers(samples).await?;
+        let mut backlogs: Vec<(&Queue, Vec<EventId>)> = answers(samples.collect()).await?;
         backlogs.retain(|(_, ids)| !ids.is_empty());
         if backlogs.is_empty() {
             return Ok(Vec::new());
@@ -100,7 +100,8 @@ impl Admin {
         let down = down
             .iter()
             .map(|(service, queues)| workers_down(*service, queues, last_with(queues), scene));
-        Ok(problems.into_iter().chain(down).collect())
+        let all = problems.into_iter().chain(down);
+        Ok(all.map(|one| one.counting(Deliveries::default())).collect())
     }
 
     async fn removed(&self, queue: &Queue, scene: &Scene) -> Result<Problem> {

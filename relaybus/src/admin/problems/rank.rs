@@ -2,6 +2,7 @@
 
 use super::need::{Need, NeedKind};
 use crate::admin::action::{Action, Command};
+use crate::admin::deliveries::Deliveries;
 use crate::handler_id::HandlerId;
 use crate::store::DeliveryId;
 
@@ -126,6 +127,7 @@ impl Problem {
             remedy: None,
             command: Command::new(command).0,
             discard: None,
+            deliveries: None,
         };
         Self {
             cause,
@@ -155,6 +157,13 @@ impl Problem {
 
     pub(super) fn with_command(mut self, command: Command) -> Self {
         self.need.command = command.0;
+        self
+    }
+
+    /// Names the deliveries that the problem counts: those of its handler, if it has one, that match `query`.
+    pub(super) fn counting(mut self, mut query: Deliveries) -> Self {
+        query.handler.clone_from(&self.need.handler);
+        self.need.deliveries = Some(query);
         self
     }
 

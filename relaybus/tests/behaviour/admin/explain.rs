@@ -195,3 +195,29 @@ async fn the_explanation_of_a_deleted_delivery_lists_only_matching_discard_actio
         );
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_discard_by_a_filter_casts_no_doubt_on_handled_deliveries() {
+    let shop = Shop::new();
+    shop.publish("h#handled", "").await;
+    shop.publish_many("h#dead", 4, "dies closed").await;
+    shop.drain("h").await;
+    let selection = dead_of("h");
+    let actions = vec![shop.act(Action::Discard { selection }).await];
+    assert_eq!(shop.explain("h#dead0003").await.why, Why::Done { actions });
+    let actions = Vec::new();
+    assert_eq!(shop.explain("h#handled").await.why, Why::Done { actions });
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_discard_that_is_too_large_to_record_may_have_removed_any_older_delivery() {
+    let shop = Shop::new();
+    shop.publish_many("h#dead", 501, "dies closed").await;
+    shop.drain("h").await;
+    let selection = dead_of("h");
+    let actions = vec![shop.act(Action::Discard { selection }).await];
+    for delivery in ["h#dead0000", "h#dead0500"] {
+        let actions = actions.clone();
+        assert_eq!(shop.explain(delivery).await.why, Why::Done { actions });
+    }
+}

@@ -164,3 +164,30 @@ async fn only_uuid_event_ids_can_be_looked_up_by_prefix() {
     shop.publish("h#invoice-123", "").await;
     assert_eq!(resolve("h#invoice-12").await.unwrap(), id("h#invoice-12"));
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_search_lists_an_exact_key_before_newer_events_that_only_contain_it() {
+    let shop = Shop::new();
+    shop.publish_many("h#c-17:", 3, "").await;
+    pass(secs(1)).await;
+    shop.publish_many("h#other-", 450, "customer c-170").await;
+    shop.drain("h").await;
+    let mut found = shop.admin.find("c-17", None).await.unwrap();
+    let first: Vec<&str> = found.events[..3]
+        .iter()
+        .map(|one| one.id.as_str())
+        .collect();
+    assert_eq!(first, ["c-17:0002", "c-17:0001", "c-17:0000"]);
+    while let Some(after) = found.next.clone() {
+        found.append(shop.admin.find("c-17", Some(&after)).await.unwrap());
+    }
+    assert_eq!((found.events.len(), found.searched), (453, 453));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_search_matches_a_large_payload_but_does_not_return_it() {
+    let shop = Shop::new();
+    shop.publish("h#large", &"hay".repeat(30_000)).await;
+    let found = shop.admin.find("hay", None).await.unwrap();
+    assert!(found.events[0].payload.is_none() && found.events[0].payload_bytes > 90_000);
+}

@@ -6,7 +6,7 @@ use relaybus::store::EventStore;
 use relaybus::store::operate::{Existing, Report, ReportKind};
 use relaybus::{Envelope, Error, Event, Handler};
 
-use super::shop::{Shop, id, says, started, target};
+use super::shop::{Shop, dead_of, id, says, started, target};
 use crate::kit::{pass, secs};
 
 async fn kinds(shop: &Shop) -> Vec<NeedKind> {
@@ -388,4 +388,22 @@ async fn a_crash_loop_is_reported_only_if_workers_crash_one_after_another() {
     says(&shop.needs().await, "No delivery stands out");
     let _worker = shop.worker("h").await;
     assert_eq!(kinds(&shop).await, []);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_key_that_waits_for_a_spread_requeue_is_blocked_and_not_behind() {
+    let shop = Shop::new();
+    shop.publish_many("h#k:dead", 2, "dies closed").await;
+    shop.drain("h").await;
+    shop.mend();
+    shop.act(Action::requeue(dead_of("h")).spread(secs(3_600)))
+        .await;
+    shop.publish_many("h#k:new", 381, "").await;
+    let _worker = shop.worker("h").await;
+    pass(secs(400)).await;
+    let needs = shop.needs().await;
+    assert_eq!(needs.len(), 1, "{needs:?}");
+    assert_eq!(needs[0].headline, "Key k is blocked in h");
+    says(&needs[0].detail, "381 events are waiting");
+    says(&needs[0].detail, "action 1 has spread its requeue over 1 h");
 }

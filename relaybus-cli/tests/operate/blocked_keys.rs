@@ -1,0 +1,72 @@
+//! Blocked keys whose first delivery has not failed. Each store lists the deliveries of such a key in its own order.
+
+use relaybus::Event;
+use relaybus_tests::database::TestDatabase;
+use serde::{Deserialize, Serialize};
+
+use crate::commands::evening_in;
+use crate::incident_drill::{Evening, until};
+
+#[derive(Event, Serialize, Deserialize)]
+#[event("order.placed.v1")]
+struct Placed {
+    note: String,
+    password: String,
+}
+
+fn publish(evening: &Evening, key: &str, count: usize) {
+    evening.runtime.block_on(async {
+        for _ in 0..count {
+            let (note, password) = Default::default();
+            let publish = evening.bus.publish_detached(Placed { note, password });
+            publish.key(key).await.unwrap();
+        }
+    });
+}
+
+fn until_printed(evening: &Evening, command: &str, expected: &str) {
+    until(|| {
+        let text: String = evening.sh(0, &format!("{command} | tr -s ' \\n' ' '"));
+        text.contains(expected).then_some(()).ok_or(text)
+    });
+}
+
+fn spread_and_paused_keys_are_named(evening: &Evening) {
+    publish(evening, "spread", 2);
+    until(|| {
+        (evening.dead() == 122)
+            .then_some(())
+            .ok_or_else(String::new)
+    });
+    evening.services_are_back();
+    evening.sh(
+        0,
+        "relaybus dead requeue billing.invoice --key spread --spread 1h --yes",
+    );
+    publish(evening, "spread", 120);
+    until_printed(evening, "relaybus keys", "spread 120 0 billing.invoice#");
+    until_printed(
+        evening,
+        "relaybus status",
+        "has spread its requeue over 1 h",
+    );
+
+    evening.sh(0, "relaybus pause search.reindex --key held --yes");
+    evening.sh(0, "relaybus pause billing.invoice --key spread --yes");
+    until_printed(evening, "relaybus keys | grep -c ' paused '", "1 ");
+}
+
+#[test]
+fn spread_and_paused_keys_are_named_on_sqlite() {
+    spread_and_paused_keys_are_named(&Evening::on_sqlite());
+}
+
+#[test]
+fn spread_and_paused_keys_are_named_on_postgres() {
+    spread_and_paused_keys_are_named(&evening_in(&TestDatabase::postgres()));
+}
+
+#[test]
+fn spread_and_paused_keys_are_named_on_mongodb() {
+    spread_and_paused_keys_are_named(&evening_in(&TestDatabase::mongodb()));
+}
