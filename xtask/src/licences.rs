@@ -84,7 +84,12 @@ mod tests {
         let commit =
             "-c user.name=test -c user.email=test@example.org commit --no-gpg-sign -m test";
         for line in ["init", "add .", commit] {
-            crate::changes::git(&repository, &Vec::from_iter(line.split(' '))).unwrap();
+            let mut git = std::process::Command::new("git");
+            // Inside a Git hook, these variables would select the hook's repository.
+            for variable in ["GIT_DIR", "GIT_INDEX_FILE", "GIT_WORK_TREE"] {
+                git.env_remove(variable);
+            }
+            relaybus_servers::run(git.current_dir(&repository).args(line.split(' '))).unwrap();
         }
         let manifest = format!(
             "license = 'MIT'\n[dependencies]\nleft-pad.git = 'file://{}'",

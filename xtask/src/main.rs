@@ -8,7 +8,6 @@
 
 mod bench;
 mod bench_page;
-mod changes;
 mod checks;
 mod child;
 mod cpu;
@@ -45,8 +44,7 @@ usage: cargo xtask <command>
   ci                          the same as test
   check                       clippy and rustdoc on all code
   release [parts]             the release gate, which has the slow checks: all parts, or the named ones
-  release --since <commit>    the parts that the changes since that commit can break
-  release --list [arguments]  prints the selected parts without running them
+  release --list              prints the parts without running them
   tidy                        checks the conventions that clippy cannot
   fuzz <seconds>              the decoders under libFuzzer
   new-user                    checks the README's program with the newest dependencies, and the code that a service generates

@@ -1,9 +1,5 @@
 //! `cargo xtask release`: the release gate, which has the checks that are too slow for the full suite.
-//!
-//! Each part lists the paths whose changes can break it, and `--since` selects parts by those lists. A changed file
-//! that neither a part nor [`UNGATED`] lists selects every part.
 
-use std::collections::BTreeSet;
 use std::io;
 use std::path::PathBuf;
 use std::process::Command;
@@ -12,14 +8,8 @@ use relaybus_servers::{
     Folder, Started, halves, is_root, mongodb, postgres, programs, tools, variable,
 };
 
-use crate::changes::Paths::{self, Group, Path};
-use crate::changes::{
-    self, ADMIN, CATALOGS, CLIENTS_CONTRACT, CODECS, CRASH_TESTS, DISPATCHER, EXCHANGE_TESTS,
-    LIBRARIES, MACROS, MONGODB, MONGODB_CONTRACT, MONGODB_TESTS, POSTGRES, POSTGRES_CONTRACT,
-    POSTGRES_TESTS, PUBLISHING, STORE_API, STORES, TELEMETRY, TEXTS, TRANSPORTS, UNGATED, contains,
-};
 use crate::steps::Steps;
-use crate::suites::{Servers, Suite, gated};
+use crate::suites::{Servers, Suite};
 use crate::tally::Tally;
 use crate::{
     Outcome, bench, checks, features, fuzz, new_user, packages, platforms, test_command, workspace,
@@ -29,132 +19,91 @@ struct Part {
     name: &'static str,
     /// A description of this release check, which `--list` prints.
     checks: &'static str,
-    /// With `--since`, this release check runs if one of these paths has changed.
-    paths: &'static [Paths],
-    run: fn(&mut Tally) -> Outcome,
+    /// The tests that the full suite leaves to this part, as (test target, test name filter). An empty filter selects the
+    /// whole target.
+    tests: &'static [(&'static str, &'static str)],
+    /// Gets the suites of `tests`. A part that builds its own suites must cover them.
+    run: fn(Vec<Suite>, &mut Tally) -> Outcome,
 }
 
 const PARTS: &[Part] = &[
     Part {
         name: "features",
         checks: "Clippy on each published crate with each feature alone",
-        paths: &[
-            Group(LIBRARIES),
-            Path("clippy.toml"),
-            Path("xtask/src/features.rs"),
-        ],
-        run: |_| features::lint(),
+        tests: &[],
+        run: |_, _| features::lint(),
     },
     Part {
         name: "docs",
         checks: "Rustdoc on the libraries, with warnings denied",
-        paths: &[
-            Group(LIBRARIES),
-            Group(TEXTS),
-            Path("examples"),
-            Path("tests/src/pages.rs"),
-            Path("xtask/src/checks.rs"),
-        ],
-        run: |_| checks::rustdoc(),
+        tests: &[],
+        run: |_, _| checks::rustdoc(),
     },
     Part {
         name: "new-user",
         checks: "The README's program with the newest dependencies, and the code that a service generates",
-        paths: &[
-            Group(LIBRARIES),
-            Path("README.md"),
-            Path("xtask/fixtures"),
-            Path("xtask/src/generated_code.rs"),
-            Path("xtask/src/new_user.rs"),
-        ],
-        run: |_| new_user::run(),
+        tests: &[],
+        run: |_, _| new_user::run(),
     },
     Part {
         name: "packages",
         checks: "The archives of the published crates",
-        paths: &[
-            Group(LIBRARIES),
-            Group(TEXTS),
-            Path("xtask/src/packages.rs"),
-        ],
-        run: |_| packages::run(),
+        tests: &[],
+        run: |_, _| packages::run(),
     },
     Part {
         name: "platforms",
         checks: "macOS, Windows and the MSRV, as far as Linux can check them",
-        paths: &[
-            Group(LIBRARIES),
-            Path(".gitattributes"),
-            Path("examples"),
-            Path("relaybus/tests"),
-            Path("relaybus-stores/tests/shared"),
-            Path("relaybus-stores/tests/sqlite"),
-            Path("xtask/src/platforms.rs"),
-        ],
-        run: platforms::run,
+        tests: &[],
+        run: |_, tally| platforms::run(tally),
     },
     Part {
         name: "fuzz",
         checks: "A short run of the fuzzer",
-        paths: &[
-            Group(CODECS),
-            Path("fuzz"),
-            Path("relaybus/tests/codec"),
-            Path("xtask/src/fuzz.rs"),
-        ],
-        run: |_| fuzz::briefly(),
+        tests: &[],
+        run: |_, _| fuzz::briefly(),
     },
     Part {
         name: "bench",
         checks: "Every benchmark, briefly",
-        paths: &[
-            Path("bench"),
-            Path("examples/quickstart/data"),
-            Path("xtask/src/bench.rs"),
-            Path("xtask/src/peers.rs"),
-        ],
-        run: |_| bench::smoke(),
+        tests: &[],
+        run: |_, _| bench::smoke(),
     },
     Part {
         name: "postgres-newest",
         checks: "The PostgreSQL store's tests on version 18, with the contract's halves swapped",
-        paths: POSTGRES_CONTRACT,
-        run: on_newest_postgres,
+        tests: &[],
+        run: |_, tally| on_newest_postgres(tally),
     },
     Part {
         name: "postgres-oldest",
         checks: "The PostgreSQL store's tests on version 13",
-        paths: POSTGRES_CONTRACT,
-        run: on_oldest_postgres,
+        tests: &[],
+        run: |_, tally| on_oldest_postgres(tally),
     },
     Part {
         name: "postgres-failover",
         checks: "Every kind of handler through a failover that loses commits",
-        paths: &[Group(POSTGRES), Group(STORE_API), Group(POSTGRES_TESTS)],
-        run: |tally| Servers::start(&[])?.run(gated("postgres-failover"), tally),
+        tests: &[("postgres_failures", "failover::matrix::")],
+        run: |tests, tally| Servers::start(&[])?.run(tests, tally),
     },
     Part {
         name: "network",
         checks: "The PostgreSQL store under real packet loss (needs root)",
-        paths: &[
-            Group(POSTGRES),
-            Group(STORE_API),
-            Path("relaybus/src/bus/transaction.rs"),
-            Group(POSTGRES_TESTS),
-        ],
+        tests: &[("postgres_failures", "network::")],
         run: with_packet_loss,
     },
     Part {
         name: "pooler",
         checks: "The store contract through PgBouncer",
-        paths: POSTGRES_CONTRACT,
-        run: |tally| Servers::start(&[])?.run(gated("pooler"), tally),
+        tests: &[("postgres", "pooled::contract::")],
+        run: |tests, tally| Servers::start(&[])?.run(tests, tally),
     },
     Part {
         name: "pooler-swapped",
         checks: "The store contract through PgBouncer, with its halves swapped",
-        paths: POSTGRES_CONTRACT,
-        run: |tally| {
+        tests: &[],
+        run: |_, tally| {
             let suite = swapped(Suite::only("postgres", "pooled::contract::"));
             Servers::start(&[])?.run(vec![suite], tally)
         },
@@ -162,32 +111,32 @@ const PARTS: &[Part] = &[
     Part {
         name: "clients",
         checks: "The adapters' contract on each PostgreSQL client, also through PgBouncer",
-        paths: CLIENTS_CONTRACT,
-        run: |tally| Servers::start(&[])?.run(gated("clients"), tally),
+        tests: &[("clients", "")],
+        run: |tests, tally| Servers::start(&[])?.run(tests, tally),
     },
     Part {
         name: "previous-clients",
         checks: "The adapters' contract on the previous release of each client",
-        paths: CLIENTS_CONTRACT,
-        run: on_previous_clients,
+        tests: &[],
+        run: |_, tally| on_previous_clients(tally),
     },
     Part {
         name: "mongodb-newest",
         checks: "MongoDB's store contract on version 8.3",
-        paths: MONGODB_CONTRACT,
-        run: |tally| on_mongodb(NEWEST_MONGODB, tally),
+        tests: &[],
+        run: |_, tally| on_mongodb(NEWEST_MONGODB, tally),
     },
     Part {
         name: "mongodb-oldest",
         checks: "MongoDB's store contract on version 6.0",
-        paths: MONGODB_CONTRACT,
-        run: |tally| on_mongodb(OLDEST_MONGODB, tally),
+        tests: &[],
+        run: |_, tally| on_mongodb(OLDEST_MONGODB, tally),
     },
     Part {
         name: "mongodb-swapped",
         checks: "MongoDB's store contract, with its halves swapped",
-        paths: MONGODB_CONTRACT,
-        run: |tally| {
+        tests: &[],
+        run: |_, tally| {
             let suite = swapped(Suite::only("mongodb", "contract::"));
             Servers::start(&["mongodb"])?.run(vec![suite], tally)
         },
@@ -195,112 +144,82 @@ const PARTS: &[Part] = &[
     Part {
         name: "mongodb-sharded",
         checks: "The store contract and the crash test on a sharded outbox, shard keys, and a bus per shard",
-        paths: &[
-            Group(MONGODB_CONTRACT),
-            Group(CRASH_TESTS),
-            Group(EXCHANGE_TESTS),
+        tests: &[
+            ("mongodb", "sharded::"),
+            ("crash", "chunk_migrations_"),
+            ("exchange", "bus_per_shard::"),
         ],
         run: on_sharded_mongodb,
     },
     Part {
         name: "mongodb-failover",
         checks: "The crash test on a replica set of three",
-        paths: &[Group(MONGODB), Group(STORE_API), Group(CRASH_TESTS)],
-        run: |tally| Servers::start(&[])?.run(gated("mongodb-failover"), tally),
+        tests: &[("crash", "replica_set_failovers")],
+        run: |tests, tally| Servers::start(&[])?.run(tests, tally),
     },
     Part {
         name: "aftermath",
         checks: "Costs, connections and warnings after restarts, cut connections, full pools and long locks",
-        paths: &[
-            Group(DISPATCHER),
-            Group(STORES),
-            Group(STORE_API),
-            Path("tests/tests/wakeups"),
-        ],
-        run: |tally| Servers::start(&[])?.run(gated("aftermath"), tally),
+        tests: &[("wakeups", "aftermath::")],
+        run: |tests, tally| Servers::start(&[])?.run(tests, tally),
     },
     Part {
         name: "interop",
         checks: "Exchanging events with clients in other languages",
-        paths: &[
-            Group(CODECS),
-            Group(TRANSPORTS),
-            Path("relaybus-transports/tests"),
-        ],
-        run: |tally| Servers::start(&["kafka", "rabbitmq"])?.run(gated("interop"), tally),
+        tests: &[("interop", "")],
+        run: |tests, tally| Servers::start(&["kafka", "rabbitmq"])?.run(tests, tally),
     },
     Part {
         name: "collector",
         checks: "OTLP export to the OpenTelemetry Collector's decoder",
-        paths: &[
-            Group(TELEMETRY),
-            Path("relaybus-otel/tests"),
-            Path("tests/servers/src/collector"),
-        ],
-        run: |tally| Servers::start(&["rabbitmq"])?.run(gated("collector"), tally),
+        tests: &[("telemetry", "collector::")],
+        run: |tests, tally| Servers::start(&["rabbitmq"])?.run(tests, tally),
     },
     Part {
         name: "catalog",
         checks: "The `relaybus catalog` commands, which build a package of their own",
-        paths: &[
-            Group(CATALOGS),
-            Group(MACROS),
-            Path("examples/two-services"),
-            Path("relaybus-cli/tests"),
-            Path("tests/releases/lists"),
-        ],
-        run: |tally| Servers::start(&[])?.run(gated("catalog"), tally),
+        tests: &[("commands", "catalog::")],
+        run: |tests, tally| Servers::start(&[])?.run(tests, tally),
     },
     Part {
         name: "brokers",
         checks: "The transports' slow tests, such as damaged logs, frozen brokers and three-node clusters",
-        paths: &[
-            Group(TRANSPORTS),
-            Group(EXCHANGE_TESTS),
-            Path("relaybus-testing/src/transport_suite"),
-            Path("relaybus-transports/tests"),
+        tests: &[
+            ("exchange", "rabbitmq_each_event_"),
+            ("rabbitmq", "cluster::"),
+            ("kafka", "cluster::"),
+            ("kafka", "an_unresponsive_broker_"),
+            ("kafka", "damaged_logs::"),
         ],
         run: on_each_broker,
     },
     Part {
         name: "nats",
         checks: "The NATS transport's failures on one and three nodes of two versions, the exchange, and the Python client",
-        paths: &[
-            Group(CODECS),
-            Group(TRANSPORTS),
-            Group(EXCHANGE_TESTS),
-            Path("relaybus-testing/src/transport_suite"),
-            Path("relaybus-transports/tests/nats"),
-            Path("tests/servers/src/nats"),
-            Path("tests/tests/nats.rs"),
-        ],
-        run: |tally| Servers::start(&[])?.run(gated("nats"), tally),
+        tests: &[("nats", "gate::")],
+        run: |tests, tally| Servers::start(&[])?.run(tests, tally),
     },
     Part {
         name: "drills",
         checks: "The larger examples, the dashboard in a browser, slower incident drills, deployments, and optional features on MongoDB",
-        paths: &[
-            Group(LIBRARIES),
-            Path("docs/changing.md"),
-            Path("docs/telemetry.md"),
-            Path("examples/mail-outbox"),
-            Path("examples/outbox-lab"),
-            Path("examples/quickstart"),
-            Path("relaybus-cli/tests"),
-            Path("relaybus-otel/tests"),
-            Path("tests/tests/features"),
+        tests: &[
+            ("quickstart", ""),
+            ("mail", ""),
+            ("lab", ""),
+            ("operate", "browser::"),
+            ("operate", "the_incident_drill_is_resolved_on_mongodb"),
+            ("operate", "causes::"),
+            ("features", "changes::"),
+            ("features", "mongodb::"),
+            ("features", "postgres::the_simulation_"),
         ],
-        run: |tally| Servers::start(&["mongodb"])?.run(gated("drills"), tally),
+        run: |tests, tally| Servers::start(&["mongodb"])?.run(tests, tally),
     },
     Part {
         name: "model",
         checks: "Every configuration of both lease models",
-        paths: &[
-            Path("relaybus-stores/src/mongodb/dispatch/lease"),
-            Path("relaybus-stores/src/postgres/dispatch/lease"),
-            Path("tests/lease-model"),
-        ],
-        run: |tally| {
+        tests: &[],
+        run: |_, tally| {
             let suite = Suite::of("model", &[]).with("RELAYBUS_MODEL", "all");
             Servers::start(&[])?.run(vec![suite], tally)
         },
@@ -308,57 +227,30 @@ const PARTS: &[Part] = &[
     Part {
         name: "fleet",
         checks: "Costs, connections and waits with up to 60 workers and 300 handlers",
-        paths: &[
-            Group(DISPATCHER),
-            Group(PUBLISHING),
-            Group(STORES),
-            Group(STORE_API),
-            Group(POSTGRES_TESTS),
-            Group(MONGODB_TESTS),
-            Path("relaybus-stores/tests/sqlite"),
-        ],
-        run: in_large_fleets,
+        tests: &[("mongodb", "fleet::"), ("postgres_failures", "fleet::")],
+        run: |_, tally| in_large_fleets(tally),
     },
     Part {
         name: "sizes",
         checks: "Large backlogs, every MongoDB fault, longer random runs, and SQLite's contract with its halves swapped",
-        paths: &[
-            Group(ADMIN),
-            Group(DISPATCHER),
-            Group(STORES),
-            Group(POSTGRES_CONTRACT),
-            Group(MONGODB_TESTS),
-            Group(CRASH_TESTS),
-            Group(EXCHANGE_TESTS),
-            Path("relaybus/src/memory"),
-            Path("relaybus-stores/tests/sqlite"),
-            Path("tests/src/sim"),
-            Path("tests/tests/simulation.rs"),
-            Path("tests/tests/wakeups"),
+        tests: &[
+            ("mongodb", "fail_points::"),
+            ("mongodb", "admin_query_costs::"),
+            ("postgres_failures", "held_back::costs::with_"),
         ],
-        run: at_full_size,
+        run: |_, tally| at_full_size(tally),
     },
     Part {
         name: "sharing",
         checks: "300 generated services against a model, under virtual time",
-        paths: &[
-            Group(DISPATCHER),
-            Path("relaybus/src/memory"),
-            Path("relaybus/tests/behaviour"),
-        ],
-        run: with_many_services,
+        tests: &[],
+        run: |_, tally| with_many_services(tally),
     },
     Part {
         name: "behaviour",
         checks: "A service's costs and waits compared with earlier releases, and bounds on waits",
-        paths: &[
-            Group(DISPATCHER),
-            Group(PUBLISHING),
-            Group(STORES),
-            Group(STORE_API),
-            Path("tests/releases"),
-        ],
-        run: compared_and_bounded,
+        tests: &[("regressions", "")],
+        run: |_, tally| compared_and_bounded(tally),
     },
 ];
 
@@ -420,85 +312,45 @@ const FULL_SIZES: [(&str, &str, &str, &str); 14] = [
 
 /// Prints the parts that the arguments select, and runs them unless `--list` is given.
 pub(crate) fn run(arguments: &[&str]) -> Outcome {
-    let request = Request::parse(arguments)?;
-    let changed = match request.since {
-        Some(commit) => changes::since(workspace::root(), commit)?,
-        None => BTreeSet::new(),
-    };
-    if let Some(file) = changed.iter().find(|file| is_unlisted(file)) {
-        println!("every part is selected, because `{file}` changed and is in no list of paths");
-    }
-    let parts = request.select(&changed);
-    if parts.is_empty() {
-        return Ok(format!(
-            "nothing ran: {} files changed, and none needs a part of the release gate",
-            changed.len()
-        ));
-    }
+    let parts: Vec<&Part> = select(arguments)?;
     for part in &parts {
         println!("{:<19}{}", part.name, part.checks);
-        if let Some(file) = changed.iter().find(|file| contains(part.paths, file)) {
-            println!("{:<19}selected by `{file}`", "");
-        }
     }
-    if request.list_only {
+    if arguments.contains(&"--list") {
         return Ok(String::new());
     }
     crate::services::install_libraries()?;
     let mut steps: Steps = Steps::default();
     for part in parts {
-        steps.step(part.name, part.run);
+        let suites = part
+            .tests
+            .iter()
+            .map(|(target, filter)| Suite::only(target, filter));
+        steps.step(part.name, |tally| (part.run)(suites.collect(), tally));
     }
     steps.finish()
 }
 
-/// The command's arguments.
-#[derive(Debug, Default)]
-struct Request<'a> {
-    names: Vec<&'a str>,
-    since: Option<&'a str>,
-    list_only: bool,
+/// The tests that the full suite leaves to the release gate, as (test target, test name filter).
+pub(crate) fn tests() -> impl Iterator<Item = (&'static str, &'static str)> {
+    PARTS.iter().flat_map(|part| part.tests).copied()
 }
 
-impl<'a> Request<'a> {
-    fn parse(arguments: &[&'a str]) -> Result<Self, String> {
-        let mut request = Self::default();
-        let mut arguments = arguments
-            .iter()
-            .flat_map(|argument| argument.splitn(2, '='));
-        while let Some(argument) = arguments.next() {
-            match argument {
-                "--list" => request.list_only = true,
-                "--since" => {
-                    let commit = arguments.next().filter(|commit| !commit.starts_with('-'));
-                    request.since = Some(commit.ok_or("`--since` needs a commit")?);
-                }
-                name if PARTS.iter().any(|part| part.name == name) => request.names.push(name),
-                other => {
-                    return Err(format!(
-                        "the release gate has no part or option `{other}`: use `--since COMMIT` or the names that `--list` prints"
-                    ));
-                }
-            }
-        }
-        Ok(request)
+/// Returns the parts that the arguments name, or all if they name none.
+fn select(arguments: &[&str]) -> Result<Vec<&'static Part>, String> {
+    let names: Vec<&str> = arguments
+        .iter()
+        .copied()
+        .filter(|one| *one != "--list")
+        .collect();
+    let is_known = |name: &str| PARTS.iter().any(|part| part.name == name);
+    if let Some(other) = names.iter().find(|name| !is_known(name)) {
+        return Err(format!(
+            "the release gate has no part or option `{other}`: use the names that `--list` prints"
+        ));
     }
-
-    /// Returns the release checks that were named or that the changed files affect. Without names and `--since`,
-    /// returns all.
-    fn select(&self, changed: &BTreeSet<String>) -> Vec<&'static Part> {
-        let needs_all = (self.names.is_empty() && self.since.is_none())
-            || changed.iter().any(|file| is_unlisted(file));
-        let is_affected = |part: &Part| changed.iter().any(|file| contains(part.paths, file));
-        PARTS
-            .iter()
-            .filter(|part| needs_all || self.names.contains(&part.name) || is_affected(part))
-            .collect()
-    }
-}
-
-fn is_unlisted(file: &str) -> bool {
-    !contains(UNGATED, file) && !PARTS.iter().any(|part| contains(part.paths, file))
+    let is_named = |part: &&Part| names.is_empty() || names.contains(&part.name);
+    Ok(PARTS.iter().filter(is_named).collect())
 }
 
 /// Runs the PostgreSQL tests on the newest server version, with the store's optional features enabled in the other
@@ -537,7 +389,7 @@ fn on_oldest_postgres(tally: &mut Tally) -> Outcome {
 }
 
 /// The tests start their own servers. They spend most of their time waiting for timeouts, so they all run at once.
-fn with_packet_loss(tally: &mut Tally) -> Outcome {
+fn with_packet_loss(mut suites: Vec<Suite>, tally: &mut Tally) -> Outcome {
     if !is_root() {
         return Err("the part `network` drops packets with nftables: run it as root".into());
     }
@@ -546,7 +398,6 @@ fn with_packet_loss(tally: &mut Tally) -> Outcome {
             tools::on_path(program)
         })?;
     }
-    let mut suites = gated("network");
     for suite in &mut suites {
         suite.command.args(["--test-threads", "40"]);
     }
@@ -582,7 +433,7 @@ fn on_mongodb(version: &str, tally: &mut Tally) -> Outcome {
     Servers::start(&[])?.run(vec![suite], tally)
 }
 
-fn on_sharded_mongodb(tally: &mut Tally) -> Outcome {
+fn on_sharded_mongodb(tests: Vec<Suite>, tally: &mut Tally) -> Outcome {
     let contract = Suite::of("mongodb", &["contract::", "--skip", WAKES_TWICE]);
     let moving = Suite {
         name: "mongodb with moving chunks".to_owned(),
@@ -592,15 +443,18 @@ fn on_sharded_mongodb(tally: &mut Tally) -> Outcome {
         contract.with("RELAYBUS_TEST_SHARDED", "1"),
         moving.with("RELAYBUS_TEST_SHARDED", "moving"),
     ];
-    suites.extend(gated("mongodb-sharded"));
+    suites.extend(tests);
     Servers::start(&[])?.run(suites, tally)
 }
 
 /// Tests one broker at a time. RabbitMQ runs at a higher CPU priority, and would slow Kafka's restarts until the tests
 /// time out.
-fn on_each_broker(tally: &mut Tally) -> Outcome {
-    let kafka = Servers::start(&["kafka"])?.run(gated("brokers: Kafka"), tally);
-    let rabbitmq = Servers::start(&["rabbitmq"])?.run(gated("brokers: RabbitMQ"), tally);
+fn on_each_broker(tests: Vec<Suite>, tally: &mut Tally) -> Outcome {
+    let (kafka, rabbitmq) = tests
+        .into_iter()
+        .partition(|suite| suite.name.starts_with("kafka"));
+    let kafka = Servers::start(&["kafka"])?.run(kafka, tally);
+    let rabbitmq = Servers::start(&["rabbitmq"])?.run(rabbitmq, tally);
     kafka.and(rabbitmq)
 }
 
@@ -645,102 +499,24 @@ fn compared_and_bounded(tally: &mut Tally) -> Outcome {
 
 #[cfg(test)]
 mod tests {
-    use super::{Group, PARTS, Path, Paths, Request, UNGATED, workspace};
+    use super::{PARTS, select};
 
-    fn selected(arguments: &[&str], changed: &[&str]) -> Vec<&'static str> {
-        let changed = changed.iter().map(|&file| file.to_owned()).collect();
-        let parts = Request::parse(arguments).unwrap().select(&changed);
-        parts.iter().map(|part| part.name).collect()
-    }
-
-    fn selected_by(file: &str) -> Vec<&'static str> {
-        selected(&["--since", "main"], &[file])
+    fn selected(arguments: &[&str]) -> Result<Vec<&'static str>, String> {
+        Ok(select(arguments)?.iter().map(|part| part.name).collect())
     }
 
     #[test]
     fn all_release_checks_run_unless_some_are_selected_by_name() {
         for part in PARTS {
-            assert_eq!(selected(&[part.name], &[]), [part.name]);
+            assert_eq!(selected(&[part.name]).unwrap(), [part.name]);
         }
-        assert_eq!(selected(&[], &[]).len(), PARTS.len());
-        assert_eq!(selected(&["--list"], &[]).len(), PARTS.len());
+        assert_eq!(selected(&[]).unwrap().len(), PARTS.len());
+        assert_eq!(selected(&["--list"]).unwrap().len(), PARTS.len());
     }
 
     #[test]
-    fn named_checks_run_in_addition_to_the_checks_for_changed_files() {
-        let changed = ["bench/src/main.rs", "fuzz/decode.rs"];
-        assert_eq!(
-            selected(&["model", "--since", "main"], &changed),
-            ["fuzz", "bench", "model"]
-        );
-    }
-
-    #[test]
-    fn changing_an_unclassified_file_selects_every_release_check() {
-        for file in [
-            "Cargo.lock",
-            "new-crate/src/lib.rs",
-            "relaybus/src/store_cache.rs",
-            "relaybus-stores/src/lanes/mod.rs",
-        ] {
-            assert_eq!(selected_by(file).len(), PARTS.len(), "{file}");
-        }
-    }
-
-    #[test]
-    fn no_release_check_is_selected_without_a_relevant_change() {
-        assert!(selected(&["--since", "main"], &[]).is_empty());
-        assert!(selected(&["--since=main"], &[]).is_empty());
-        assert!(selected_by("CHANGELOG.md").is_empty());
-    }
-
-    #[test]
-    fn changing_one_store_selects_its_checks_but_not_those_of_another_store() {
-        let parts = selected_by("relaybus-stores/src/mongodb/mod.rs");
-        for part in PARTS.iter().filter(|part| part.name.starts_with("mongodb")) {
-            assert!(parts.contains(&part.name), "{}", part.name);
-        }
-        assert!(!parts.contains(&"postgres-newest") && !parts.contains(&"network"));
-    }
-
-    #[test]
-    fn changing_the_store_api_selects_the_mongodb_and_postgres_client_checks() {
-        for file in ["relaybus/src/store/mod.rs", "relaybus/src/attempt/mod.rs"] {
-            let parts = selected_by(file);
-            assert!(parts.contains(&"mongodb-swapped") && parts.contains(&"clients"));
-            assert!(!parts.contains(&"fuzz"));
-        }
-    }
-
-    #[test]
-    fn changing_code_that_the_network_tests_depend_on_selects_those_tests() {
-        for file in [
-            "relaybus-stores/src/postgres/mod.rs",
-            "relaybus/src/attempt/mod.rs",
-            "relaybus-stores/tests/postgres/network/mod.rs",
-        ] {
-            assert!(selected_by(file).contains(&"network"), "{file}");
-        }
-    }
-
-    #[test]
-    fn an_unknown_argument_or_a_missing_commit_is_rejected() {
-        let error = |arguments: &[&str]| Request::parse(arguments).unwrap_err();
-        assert!(error(&["redis"]).contains("no part or option `redis`"));
-        assert_eq!(error(&["--since"]), "`--since` needs a commit");
-        assert_eq!(error(&["--since", "--list"]), "`--since` needs a commit");
-    }
-
-    #[test]
-    fn every_path_that_triggers_a_release_check_exists() {
-        fn missing(entry: &Paths) -> Vec<&'static str> {
-            match entry {
-                Path(path) if workspace::root().join(path).exists() => Vec::new(),
-                Path(path) => vec![*path],
-                Group(group) => group.iter().flat_map(missing).collect(),
-            }
-        }
-        let entries = PARTS.iter().flat_map(|part| part.paths).chain(UNGATED);
-        assert_eq!(Vec::from_iter(entries.flat_map(missing)), [""; 0]);
+    fn an_unknown_argument_is_rejected() {
+        let error: String = selected(&["redis"]).unwrap_err();
+        assert!(error.contains("no part or option `redis`"), "{error}");
     }
 }

@@ -17,7 +17,7 @@ use serde_json::Value;
 use crate::steps::seconds;
 use crate::tally::Tally;
 use crate::test_command::{counted, of_everything, succeeded, with_large_inputs};
-use crate::{Outcome, child, cpu, workspace};
+use crate::{Outcome, child, cpu, release, workspace};
 
 /// How many suites run at once.
 const WORKERS: usize = 3;
@@ -50,54 +50,7 @@ const WITHOUT_UNIT_TESTS: [&str; 10] = [
     "two-services",
 ];
 
-/// Tests that [`remaining`] leaves to `cargo xtask release`, as (part of the gate, test target, test name filter). An
-/// empty filter selects the whole target. The parts `fleet`, `sizes` and `behaviour` have their own lists in
-/// `release.rs`, which must cover their rows here.
-const GATED: &[(&str, &str, &str)] = &[
-    ("pooler", "postgres", "pooled::contract::"),
-    (
-        "postgres-failover",
-        "postgres_failures",
-        "failover::matrix::",
-    ),
-    ("network", "postgres_failures", "network::"),
-    ("mongodb-sharded", "mongodb", "sharded::"),
-    ("mongodb-sharded", "crash", "chunk_migrations_"),
-    ("mongodb-sharded", "exchange", "bus_per_shard::"),
-    ("mongodb-failover", "crash", "replica_set_failovers"),
-    ("aftermath", "wakeups", "aftermath::"),
-    ("interop", "interop", ""),
-    ("collector", "telemetry", "collector::"),
-    ("catalog", "commands", "catalog::"),
-    ("brokers: RabbitMQ", "exchange", "rabbitmq_each_event_"),
-    ("brokers: RabbitMQ", "rabbitmq", "cluster::"),
-    ("brokers: Kafka", "kafka", "cluster::"),
-    ("brokers: Kafka", "kafka", "an_unresponsive_broker_"),
-    ("brokers: Kafka", "kafka", "damaged_logs::"),
-    ("nats", "nats", "gate::"),
-    ("drills", "quickstart", ""),
-    ("drills", "mail", ""),
-    ("drills", "lab", ""),
-    ("drills", "operate", "browser::"),
-    (
-        "drills",
-        "operate",
-        "the_incident_drill_is_resolved_on_mongodb",
-    ),
-    ("drills", "operate", "causes::"),
-    ("drills", "features", "changes::"),
-    ("fleet", "mongodb", "fleet::"),
-    ("fleet", "postgres_failures", "fleet::"),
-    ("sizes", "mongodb", "fail_points::"),
-    ("sizes", "mongodb", "admin_query_costs::"),
-    ("sizes", "postgres_failures", "held_back::costs::with_"),
-    ("clients", "clients", ""),
-    ("drills", "features", "mongodb::"),
-    ("drills", "features", "postgres::the_simulation_"),
-    ("behaviour", "regressions", ""),
-];
-
-/// The tests of [`GATED`] that the full suite runs too, so that it uses every feature once, as (test target, test name
+/// The tests of the release gate that the full suite runs too, so that it uses every feature once, as (test target, test name
 /// filter). Each row is a suite of its own, and therefore fails if its filter matches no test.
 const SMOKE_TESTS: &[(&str, &str)] = &[
     ("commands", "catalog::a_breaking_change_fails_"),
@@ -116,13 +69,6 @@ const SMOKE_TESTS: &[(&str, &str)] = &[
     ("quickstart", "metrics::prometheus_answers_"),
     ("commands", "catalog::schemas_are_exported_"),
 ];
-
-/// Returns the suites that run in `cargo xtask release <part>` instead of `cargo xtask test`.
-pub(crate) fn gated(part: &str) -> Vec<Suite> {
-    let own = GATED.iter().filter(|(name, ..)| *name == part);
-    own.map(|(_, target, filter)| Suite::only(target, filter))
-        .collect()
-}
 
 /// One `cargo test` command.
 pub(crate) struct Suite {
@@ -146,10 +92,10 @@ impl Suite {
         }
     }
 
-    /// The tests of one target, except those that [`GATED`] reserves for `cargo xtask release`.
+    /// The tests of one target, except those that belong to the release gate.
     pub(crate) fn ungated(target: &str, arguments: &[&str]) -> Self {
         let mut suite: Self = Self::of(target, arguments);
-        for (.., filter) in GATED.iter().filter(|(_, own, _)| *own == target) {
+        for (_, filter) in release::tests().filter(|(own, _)| *own == target) {
             suite.command.args(["--skip", filter]);
         }
         suite
@@ -374,11 +320,7 @@ fn remaining_targets(metadata: &Value) -> Vec<String> {
             }
         }
     }
-    names.retain(|name| {
-        !GATED
-            .iter()
-            .any(|(_, target, filter)| target == name && filter.is_empty())
-    });
+    names.retain(|name| !release::tests().any(|test| test == (*name, "")));
     let mut names: Vec<String> = names.into_iter().map(str::to_owned).collect();
     let rank = |name: &String| SLOWEST.iter().position(|slow| slow == name);
     names.sort_by_key(|name| rank(name).unwrap_or(SLOWEST.len()));

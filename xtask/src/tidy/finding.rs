@@ -55,7 +55,7 @@ mod tests {
     fn a_finding_prints_its_location_rule_and_advice() {
         let finding = Finding::fail("a.rs", 4, "sleep", "wait for a signal");
         assert_eq!(finding.to_string(), "FAIL a.rs:5: sleep: wait for a signal");
-        let finding = Finding::fail("a.txt", 0, "budget", "it is missing").of_whole();
-        assert_eq!(finding.to_string(), "FAIL a.txt: budget: it is missing");
+        let finding = Finding::fail("a.txt", 0, "lints", "it is missing").of_whole();
+        assert_eq!(finding.to_string(), "FAIL a.txt: lints: it is missing");
     }
 }

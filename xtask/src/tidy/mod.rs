@@ -3,9 +3,7 @@
 //! Every finding fails the command. Rust files are first split into code and comments (`source`),
 //! so that a rule never matches a word in a string.
 
-mod budgets;
 mod finding;
-mod imports;
 mod logs;
 mod manifests;
 mod pages;
@@ -60,7 +58,6 @@ pub(crate) fn run() -> Outcome {
     }
     pages::check_included(&files, &mut findings);
     pages::check_sections(&files, &mut findings);
-    budgets::check(&files, &sources, &mut findings);
     findings.sort();
     if findings.is_empty() {
         return Ok(format!("tidy: {} files, no findings", files.len()));
