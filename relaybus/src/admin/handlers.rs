@@ -64,6 +64,9 @@ pub struct HandlerView {
     /// The limit of calls per period on all workers together, such as `100/m`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub global_rate: Option<String>,
+    /// The limit of calls per period for each ordering key, such as `10/s`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub key_rate: Option<String>,
     /// The id of the one worker that runs a handler with global limits. Its other workers stand by.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub owner: Option<String>,
@@ -171,6 +174,7 @@ impl Scene {
             state: HandlerState::Running,
             policy: policy.cloned(),
             global_concurrency: policy.and_then(|policy| policy.global_concurrency),
+            key_rate: policy.and_then(|policy| policy.key_rate.clone()),
             global_rate: policy.and_then(|policy| policy.global_rate.clone()),
             owner: owner(&claiming, id),
             workers: workers.map(|worker| worker.id.clone()).collect(),
