@@ -13,9 +13,12 @@ use super::stop::StopResult;
 use crate::dispatch::{Until, run_manually};
 use crate::engine::Engine;
 use crate::envelope::Envelope;
-use crate::error::Result;
+use crate::error::{Error, Result};
 use crate::store::Purged;
 use crate::transport::{Inbox, ReceiveOutcome, Received};
+
+/// Ends a `drain` in which the handler of dead letters keeps publishing events that die.
+const MAX_ANNOUNCING_ROUNDS: usize = 100;
 
 pub(super) fn start(lifecycle: &Arc<Lifecycle>) -> BoxFuture<'_, Result> {
     Box::pin(lifecycle.start())
@@ -32,13 +35,17 @@ pub(super) fn run(lifecycle: &Arc<Lifecycle>, until: Until) -> BoxFuture<'_, Res
     Box::pin(async move {
         lifecycle.prepare_manual_run().await?;
         let published = lifecycle.publish_due().await;
-        let attempts: usize = run_manually(
-            &lifecycle.engine,
-            lifecycle.states(),
-            &lifecycle.dispatchers,
-            until,
-        )
-        .await?;
+        let run = || run_manually(&lifecycle.engine, lifecycle.states(), &lifecycle.dispatchers, until);
+        let mut attempts: usize = run().await?;
+        for batches in 1.. {
+            if until == Until::OneRound || !lifecycle.announce_dead_letters().await? {
+                break;
+            }
+            if batches == MAX_ANNOUNCING_ROUNDS {
+                return Err(Error::DrainIncomplete { batches });
+            }
+            attempts += run().await?;
+        }
         if until == Until::NothingDue
             && lifecycle.running_dispatchers().is_ok()
             && !lifecycle.would_await_itself()

@@ -142,6 +142,7 @@ impl<S: EventStore> RelayBusBuilder<S> {
             store_answers: StoreAnswers::default(),
             warned_unrouted: std::sync::Mutex::default(),
             transactions: Default::default(),
+            dead_letters: tokio::sync::Notify::new(),
             compare_health: Default::default(),
             schedule_problems: Default::default(),
             timers_fail: Default::default(),

@@ -5,6 +5,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use tokio::sync::Notify;
 
+use super::announcer::Announcer;
 use super::reporter::Reporter;
 use super::stop::StopResult;
 use super::supervise::Dispatcher;
@@ -39,6 +40,7 @@ pub(crate) struct Lifecycle {
     /// makes the others.
     subscribed: AtomicUsize,
     manual: Option<subscribing::Manual>,
+    announcer: Option<Arc<Announcer>>,
     pub(super) stopped: Notify,
     #[cfg(feature = "cron")]
     pub(super) tickers: Vec<Arc<crate::recurring::Ticker>>,
@@ -98,6 +100,7 @@ impl Lifecycle {
         Self {
             timers: Arc::default(),
             manual: subscribing::Manual::of(&engine),
+            announcer: Announcer::of(&engine),
             engine,
             declarations,
             provided,
@@ -305,6 +308,11 @@ impl Lifecycle {
         let mut tasks: Vec<AbortOnDrop> = Vec::new();
         #[cfg(feature = "cron")]
         tasks.extend(self.start_schedules().await?);
+        if let Some(announcer) = self.announcer.clone().filter(|_| engine.options.dispatcher.enabled) {
+            announcer.begin().await?;
+            let run = move |_| announcer.clone().run();
+            tasks.push(super::supervise::spawn(engine, "dead letter task", Stage::Announce, run));
+        }
         self.connect().await?;
         let dispatches = engine.options.dispatcher.enabled && !engine.handlers.by_id.is_empty();
         let mut watch = None;
@@ -360,9 +368,18 @@ impl Lifecycle {
         #[cfg(feature = "cron")]
         let checked = self.check_schedules().await;
         let fired = self.fire_timers().await;
+        let announced = self.announce_dead_letters().await;
         #[cfg(feature = "cron")]
         checked?;
-        fired
+        fired.and(announced.map(drop))
+    }
+
+    /// Returns whether it has published any announcement.
+    pub(super) async fn announce_dead_letters(&self) -> Result<bool> {
+        match &self.announcer {
+            Some(announcer) => Box::pin(announcer.check()).await,
+            None => Ok(false),
+        }
     }
 
     async fn fire_timers(&self) -> Result {

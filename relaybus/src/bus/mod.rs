@@ -4,6 +4,7 @@
 //! type `S`, it accepts that store's own transaction types. Plain `RelayBus` erases the store type, for libraries and
 //! handlers that cannot name it.
 
+mod announcer;
 mod background;
 mod boxed;
 mod build;

@@ -116,6 +116,8 @@ pub(crate) struct Engine {
     pub(crate) transactions: TransactionHealth,
     /// Asks the reporter to state which handlers are failing, and to compare that with the other workers.
     pub(crate) compare_health: tokio::sync::Notify,
+    /// Notified when this bus has dead-lettered a delivery.
+    pub(crate) dead_letters: tokio::sync::Notify,
     /// Why recurring events cannot be published, by the name of the schedule.
     pub(crate) schedule_problems: Mutex<BTreeMap<String, String>>,
     /// Whether the latest pass over the due timers failed, or left a timer that cannot fire.

@@ -96,6 +96,8 @@ pub enum Stage {
     Timers,
     /// Creating the deliveries of past events for a new handler.
     Backfill,
+    /// Publishing [`DeadLettered`](crate::DeadLettered) events.
+    Announce,
 }
 
 impl Stage {
@@ -117,6 +119,7 @@ impl Stage {
             Self::Recurring => "recurring",
             Self::Timers => "timers",
             Self::Backfill => "backfill",
+            Self::Announce => "announce",
         }
     }
 }

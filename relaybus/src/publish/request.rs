@@ -203,10 +203,16 @@ impl<'a, S: EventStore> Publish<'a, S> {
     }
 
     /// Sets an id that identifies the event whatever its source.
-    #[cfg(feature = "cron")]
     pub(crate) fn global_id(mut self, id: String) -> Self {
         self.settings.is_global_id = true;
         self.id(id)
+    }
+
+    /// Links the event to its cause, as if the handler of `cause` published it.
+    pub(crate) fn caused_by(mut self, cause: Option<&crate::envelope::Envelope>) -> Self {
+        self.settings.correlation_id = cause.map(|event| event.correlation_id.clone());
+        self.settings.causation_id = cause.map(|event| event.id.as_str().into());
+        self
     }
 }
 

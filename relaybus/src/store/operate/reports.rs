@@ -27,6 +27,8 @@ pub enum ReportKind {
     Retention = 9,
     /// How far a transport has read a destination. The report's time is always [`Timestamp::EPOCH`].
     Position = 10,
+    /// The time up to which dead letters have been announced. The report's time is always [`Timestamp::EPOCH`].
+    Announced = 11,
 }
 
 /// A status or metrics record that a worker saves in the store. The combination of kind, time and name is unique.

@@ -1,0 +1,52 @@
+//! The event that announces a dead letter.
+
+use serde::{Deserialize, Serialize};
+
+use crate::clock::Timestamp;
+use crate::error::Result;
+use crate::error_info::ErrorInfo;
+use crate::event::{Event, EventId, EventType, OrderingKey};
+use crate::handler_id::HandlerId;
+
+/// Announces that a delivery was dead-lettered, whatever the cause. Consume it to compensate or to alert.
+///
+/// ```
+/// #[relaybus::consumer(relaybus::DeadLettered, id = "alerts")]
+/// async fn alert(letter: &relaybus::DeadLettered) {
+///     println!("{} gave up on {}: {}", letter.handler, letter.event_id, letter.error.message);
+/// }
+/// ```
+///
+/// A bus that has a handler or route for this type publishes one such event per death in its store. The event has the
+/// original's ordering key and correlation id, but not its payload. See [the manual](crate::docs::customers).
+#[doc(alias("fault", "on_failure"))]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+#[non_exhaustive]
+pub struct DeadLettered {
+    /// The handler or route whose delivery failed.
+    pub handler: HandlerId,
+    /// The id of the original event.
+    pub event_id: EventId,
+    /// The type of the original event.
+    pub event_type: EventType,
+    /// The ordering key of the original event.
+    pub key: Option<OrderingKey>,
+    /// The number of attempts that were made.
+    pub attempts: u32,
+    /// The last error.
+    pub error: ErrorInfo,
+    /// When the delivery was dead-lettered.
+    pub died_at: Timestamp,
+    /// Whether the dead letter blocks its handler's later deliveries with the same key.
+    pub is_parked: bool,
+}
+
+impl Event for DeadLettered {
+    const TYPE: EventType = EventType::from_static("relaybus.dead-lettered.v1");
+    const KEY: Option<&'static str> = Some("key");
+
+    fn ordering_key(&self) -> Result<Option<OrderingKey>> {
+        Ok(self.key.clone())
+    }
+}
