@@ -179,7 +179,7 @@ impl Admin {
             Action::Purge {
                 completed: Some(_),
                 ..
-            } | Action::Backfill { .. }
+            } | Action::Backfill { .. } | Action::EraseKey { .. }
         );
         if progress.planned == 0 && is_counted {
             return Ok(NextChange::One(NOTHING));
@@ -242,6 +242,7 @@ impl Admin {
             Action::ClearRetention { setting } => {
                 self.clear_retention(&setting).await.map(|()| NOTHING)?
             }
+            Action::EraseKey { key } => return self.next_erase_change(progress, &key).await,
             Action::Backfill { handler, since } => {
                 return self.next_backfill_change(progress, &handler, since).await;
             }
@@ -315,6 +316,7 @@ impl Progress {
             skipped: 0,
             pass_began_at: None,
             adoption: None,
+            erasure: None,
         }
     }
 

@@ -134,6 +134,14 @@ pub enum Action {
         /// The setting, as in [`RetentionRecord::setting`](super::RetentionRecord::setting).
         setting: String,
     },
+    /// Erases the payloads, headers and error texts of the stored events with one ordering key, deletes their pending
+    /// deliveries and dead letters, and cancels the key's timers. See [the manual](crate::docs::customers#erasing-a-key).
+    #[doc(alias("forget", "gdpr"))]
+    #[non_exhaustive]
+    EraseKey {
+        /// The ordering key.
+        key: OrderingKey,
+    },
 }
 
 impl Action {
@@ -169,6 +177,12 @@ impl Action {
         Self::CancelTimer { name: name.into() }
     }
 
+    /// Creates an action that erases the data of the ordering key `key`.
+    #[must_use]
+    pub fn erase_key(key: OrderingKey) -> Self {
+        Self::EraseKey { key }
+    }
+
     /// Returns the handlers that the action names.
     #[must_use]
     pub fn handlers(&self) -> Vec<&HandlerId> {
@@ -188,6 +202,7 @@ impl Action {
             Self::EndSession { .. }
             | Self::Purge { .. }
             | Self::CancelTimer { .. }
+            | Self::EraseKey { .. }
             | Self::ClearRetention { .. } => Vec::new(),
         }
     }
@@ -230,6 +245,7 @@ impl Action {
             Self::Backfill { .. } => "Backfill",
             Self::CancelTimer { .. } => "Cancel timer",
             Self::ClearRetention { .. } => "Clear retention",
+            Self::EraseKey { .. } => "Erase",
         }
     }
 
@@ -279,6 +295,8 @@ impl Action {
                 .option("type", event_type.as_ref())
                 .flag("discard", *discard),
             Self::Backfill { handler, since } => command.argument(handler).option("since", *since),
+            Self::EraseKey { key } if key.as_str().starts_with('-') => Command::new("erase --").argument(key),
+            Self::EraseKey { key } => command.argument(key),
             Self::CancelTimer { name } if name.starts_with('-') => {
                 Command::new("timers cancel --").argument(name)
             }

@@ -164,6 +164,7 @@ impl Admin {
             Action::ClearRetention { setting } => {
                 self.plan_clear_retention(&mut plan, setting).await?;
             }
+            Action::EraseKey { key } => self.plan_erase(&mut plan, key).await?,
             Action::CancelTimer { name } => self.plan_cancel_timer(&mut plan, name)?,
             Action::Backfill { handler, since } => {
                 self.plan_backfill(&mut plan, handler, *since).await?

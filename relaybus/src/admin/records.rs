@@ -5,6 +5,7 @@ use serde::{Deserialize, Serialize};
 use super::access::Level;
 use super::action::{Action, to_type};
 use super::adoption::Adoption;
+use super::erase::Erasure;
 use super::handle::Admin;
 use super::words::{counted, number, time};
 use crate::clock::Timestamp;
@@ -176,6 +177,8 @@ pub(super) struct Progress {
     /// The events that a backfill takes, if a subscription began it by itself.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) adoption: Option<Adoption>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) erasure: Option<Erasure>,
 }
 
 /// How far an action with several stages has come.
@@ -192,6 +195,7 @@ pub(super) enum Stage {
     DiscardingPending,
     DiscardingDead,
     Cancelling,
+    CancellingTimers,
 }
 
 impl Progress {
@@ -214,7 +218,7 @@ impl Progress {
             _ if record.is_finished => 0,
             Action::Discard { .. } => self.deletes.saturating_sub(self.selected),
             // Dead letters go first.
-            Action::Purge { .. } | Action::Unsubscribe { .. } => {
+            Action::Purge { .. } | Action::Unsubscribe { .. } | Action::EraseKey { .. } => {
                 self.deletes.saturating_sub(record.count)
             }
             _ => self.deletes,
@@ -226,6 +230,7 @@ impl Progress {
         let count: u64 = match self.action {
             Action::CancelTimer { .. } => self.selected,
             Action::ClearRetention { .. } => self.planned,
+            Action::EraseKey { .. } => record.count + self.erasure.as_ref().map_or(0, Erasure::changed),
             _ => record.count.saturating_sub(self.uncounted),
         };
         ActionRecord {
@@ -273,6 +278,7 @@ impl Progress {
                 "The cancel has begun".to_owned()
             }
             Action::CancelTimer { .. } => "No timer with this name was pending".to_owned(),
+            Action::EraseKey { .. } => self.erasure.clone().unwrap_or_default().outcome(record.count, record.is_finished),
             Action::ClearRetention { .. } => "The record is cleared".to_owned(),
             _ if record.count == 0 => "Nothing changed".to_owned(),
             Action::Requeue { .. } => format!("{count} requeued"),
@@ -420,6 +426,7 @@ impl Admin {
                 Action::HandOver { from, .. } => from == id.handler(),
                 Action::Unsubscribe { handler, .. } => handler == id.handler(),
                 Action::Purge { dead, .. } => dead.is_some(),
+                Action::EraseKey { .. } => true,
                 _ => false,
             });
             match self.located(id).await? {

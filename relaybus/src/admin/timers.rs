@@ -123,14 +123,19 @@ impl Admin {
             progress.stage = Stage::None;
             return Ok(());
         }
+        let was_pending: bool = self.cancel_alone(name, progress.updated_at).await?;
+        (progress.stage, progress.selected) = (Stage::None, was_pending.into());
+        Ok(())
+    }
+
+    /// Cancels a timer in a transaction of its own, and returns whether it was pending.
+    pub(super) async fn cancel_alone(&self, name: &str, now: Timestamp) -> Result<bool> {
         let mut transaction = self
             .store
             .begin(&self.store.backend().capabilities().timer_transaction(None))
             .await?;
-        let was_pending: bool =
-            cancel_timer(&self.store, &mut transaction, name, progress.updated_at).await?;
+        let was_pending: bool = cancel_timer(&self.store, &mut transaction, name, now).await?;
         transaction.commit().await?;
-        (progress.stage, progress.selected) = (Stage::None, was_pending.into());
-        Ok(())
+        Ok(was_pending)
     }
 }

@@ -6,7 +6,7 @@ use super::state::{State, Status};
 use crate::envelope::RawPayload;
 use crate::event::{EventId, Headers};
 use crate::store::operate::Page;
-use crate::store::{ERASED_HEADERS, ERASED_PAYLOAD, EraseRequest};
+use crate::store::{ERASED_HEADERS, ERASED_PAYLOAD, EraseRequest, is_erased};
 
 /// The number of events that one page looks at.
 const PAGE: usize = 2_000;
@@ -34,6 +34,12 @@ impl State {
                 event.payload = RawPayload::stored(ERASED_PAYLOAD);
                 event.headers = Headers::stored(ERASED_HEADERS.to_owned());
                 erased += 1;
+            }
+            let row = self.ids.get(id).and_then(|position| self.events.get_mut(position));
+            if let Some(row) = row.filter(|row| request.clears_errors && is_erased(&row.event)) {
+                for delivery in &mut row.deliveries {
+                    (delivery.last_error, delivery.failures) = Default::default();
+                }
             }
         }
         erased

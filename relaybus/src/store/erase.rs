@@ -19,6 +19,8 @@ pub struct EraseRequest<'a> {
     pub events: &'a [EventId],
     /// Whether an event with a dead letter keeps its payload. A dead letter that parks its key always keeps it.
     pub keeps_dead: bool,
+    /// Whether to also clear the errors that the completion history keeps for these events, if they are erased.
+    pub clears_errors: bool,
 }
 
 impl<'a> EraseRequest<'a> {
@@ -28,6 +30,7 @@ impl<'a> EraseRequest<'a> {
         Self {
             events,
             keeps_dead: true,
+            clears_errors: false,
         }
     }
 }
