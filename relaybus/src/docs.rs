@@ -32,6 +32,7 @@ page!(scaling, include_str!("../docs/scaling.md"));
 page!(scheduling, include_str!("../docs/scheduling.md"));
 page!(batches, include_str!("../docs/batches.md"));
 page!(rate_limits, include_str!("../docs/rate-limits.md"));
+page!(customers, include_str!("../docs/customers.md"));
 page!(timers, include_str!("../docs/timers.md"));
 page!(recurring, include_str!("../docs/recurring.md"));
 page!(data_at_rest, include_str!("../docs/data-at-rest.md"));

@@ -25,6 +25,8 @@ pub struct StoreOptions {
     pub scheduling: bool,
     /// Enables timers.
     pub timers: bool,
+    /// Enables the completion history.
+    pub history: bool,
     /// The size of PostgreSQL's connection pool.
     pub max_connections: Option<u32>,
 }
@@ -48,6 +50,7 @@ impl StoreOptions {
     pub const SMALL_POOL: Self = Self {
         scheduling: false,
         timers: false,
+        history: false,
         max_connections: Some(3),
     };
 }
@@ -133,6 +136,90 @@ impl TestDatabase {
         matches!(self.kind, Kind::Memory(_))
     }
 
+    /// The text of every row in every table. For the in-memory store, it has the payloads, headers and errors.
+    pub async fn dump(&self) -> String {
+        use sqlx::{AssertSqlSafe, Connection, query_scalar};
+        let mut rows: Vec<String> = Vec::new();
+        match &self.kind {
+            Kind::Memory(store) => {
+                let bus = relaybus::RelayBus::builder(store.clone()).build().unwrap();
+                let events = bus
+                    .list_events(&relaybus::store::EventQuery::all().limit(1_000))
+                    .await
+                    .unwrap();
+                let deliveries = bus
+                    .list_deliveries(&relaybus::store::DeliveryQuery::all().limit(1_000))
+                    .await
+                    .unwrap();
+                assert!(events.next.is_none() && deliveries.next.is_none());
+                rows.extend(
+                    events
+                        .events
+                        .iter()
+                        .map(|one| format!("{} {}", one.payload.as_str(), one.headers.as_json())),
+                );
+                rows.extend(
+                    deliveries
+                        .deliveries
+                        .into_iter()
+                        .filter_map(|one| one.last_error),
+                );
+            }
+            Kind::Sqlite => {
+                let mut connection = sqlx::SqliteConnection::connect(&self.address)
+                    .await
+                    .unwrap();
+                let columns = "SELECT format('SELECT quote(\"%w\") FROM \"%w\"', c.name, t.name) \
+                    FROM sqlite_schema t, pragma_table_info(t.name) c WHERE t.type = 'table'";
+                for query in query_scalar::<_, String>(columns)
+                    .fetch_all(&mut connection)
+                    .await
+                    .unwrap()
+                {
+                    rows.extend(
+                        query_scalar::<_, String>(AssertSqlSafe(query))
+                            .fetch_all(&mut connection)
+                            .await
+                            .unwrap(),
+                    );
+                }
+            }
+            #[cfg(feature = "postgres")]
+            Kind::Postgres { .. } => {
+                let mut connection = sqlx::PgConnection::connect(&self.address).await.unwrap();
+                let tables = "SELECT format('SELECT t::text FROM %I.%I t', schemaname, tablename) FROM pg_tables WHERE schemaname = $1";
+                for query in query_scalar::<_, String>(tables)
+                    .bind(&self.name)
+                    .fetch_all(&mut connection)
+                    .await
+                    .unwrap()
+                {
+                    rows.extend(
+                        query_scalar::<_, String>(AssertSqlSafe(query))
+                            .fetch_all(&mut connection)
+                            .await
+                            .unwrap(),
+                    );
+                }
+            }
+            #[cfg(feature = "mongodb")]
+            Kind::Mongodb => {
+                let database = mongodb::Client::with_uri_str(&self.address)
+                    .await
+                    .unwrap()
+                    .database(&self.name);
+                for name in database.list_collection_names().await.unwrap() {
+                    let collection = database.collection::<mongodb::bson::Document>(&name);
+                    let mut documents = collection.find(mongodb::bson::doc! {}).await.unwrap();
+                    while documents.advance().await.unwrap() {
+                        rows.push(documents.deserialize_current().unwrap().to_string());
+                    }
+                }
+            }
+        }
+        rows.join("\n")
+    }
+
     /// Opens a store with [`StoreOptions::SMALL_POOL`].
     pub async fn open(&self) -> AnyStore {
         self.open_with(StoreOptions::SMALL_POOL).await
@@ -177,19 +264,26 @@ pub async fn open(address: &str, name: &str, options: StoreOptions) -> Result<An
         if let Some(count) = options.max_connections {
             builder = builder.max_connections(count);
         }
-        let builder = builder.scheduling(scheduling).timers(timers);
+        let builder = builder
+            .scheduling(scheduling)
+            .timers(timers)
+            .completion_history(options.history);
         return Ok(AnyStore::new(Arc::new(builder.build()?)));
     }
     #[cfg(feature = "mongodb")]
     if address.starts_with("mongodb") {
         let builder = relaybus_stores::mongodb::MongoOptions::new().database(name);
-        let builder = builder.scheduling(scheduling).timers(timers);
+        let builder = builder
+            .scheduling(scheduling)
+            .timers(timers)
+            .completion_history(options.history);
         return Ok(AnyStore::new(Arc::new(builder.connect(address).await?)));
     }
     let builder = SqliteStore::builder(address)
         .durability(Durability::Normal)
         .scheduling(scheduling)
-        .timers(timers);
+        .timers(timers)
+        .completion_history(options.history);
     Ok(AnyStore::new(Arc::new(builder.build().await?)))
 }
 

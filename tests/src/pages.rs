@@ -36,6 +36,7 @@ page!(Changing, include_str!("../../docs/changing.md"));
 page!(Jobs, include_str!("../../docs/jobs.md"));
 page!(Scaling, include_str!("../../docs/scaling.md"));
 page!(Scheduling, include_str!("../../docs/scheduling.md"));
+page!(Customers, include_str!("../../docs/customers.md"));
 page!(RateLimits, include_str!("../../docs/rate-limits.md"));
 page!(Timers, include_str!("../../docs/timers.md"));
 page!(Recurring, include_str!("../../docs/recurring.md"));

@@ -1,6 +1,6 @@
 //! The events that the shop publishes. Stored events outlive a deployment, so keep changes backward compatible.
 
-use relaybus::{Event, catalog};
+use relaybus::{DeadLettered, Event, catalog};
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
@@ -58,4 +58,10 @@ pub struct PaymentOverdue {
 pub enum Reminders {
     PaymentDue(PaymentDue),
     PaymentOverdue(PaymentOverdue),
+}
+
+/// What the bus itself publishes when a delivery fails for good.
+#[catalog]
+pub enum Failures {
+    DeadLettered(DeadLettered),
 }

@@ -1,8 +1,10 @@
 //! The event handlers. Each handler has its own deliveries, attempts and dead letters.
 
-use relaybus::{BoxError, HandlerContext, RelayBus, State, consumer};
+use relaybus::{BoxError, DeadLettered, HandlerContext, RelayBus, State, consumer};
 
-use crate::events::{OrderEvents, OrderPaid, OrderPlaced, PaymentDue, PaymentOverdue, Reminders};
+use crate::events::{
+    Failures, OrderEvents, OrderPaid, OrderPlaced, PaymentDue, PaymentOverdue, Reminders,
+};
 use crate::orders::{self, Error};
 use crate::partners::Partners;
 use crate::{Connection, Store};
@@ -10,8 +12,8 @@ use crate::{Connection, Store};
 // The build fails if an event in one of these catalogs has no handler.
 relaybus::module! {
     name: pub fulfilment,
-    consumes: [OrderEvents, Reminders],
-    handlers: [sum, confirm, ship, remind, expire],
+    consumes: [OrderEvents, Reminders, Failures],
+    handlers: [sum, confirm, ship, remind, expire, open_ticket],
 }
 
 /// Updates the customer's balance. The update and the completion of the delivery commit in one transaction, so each
@@ -95,4 +97,24 @@ pub async fn expire(
         Ok(()) | Err(Error::Closed(_)) => Ok(()),
         Err(error) => Err(error.into()),
     }
+}
+
+/// Opens a ticket for the support team when the warehouse has rejected a paid order for good.
+#[consumer(DeadLettered, id = "support.ticket", transactional)]
+pub async fn open_ticket(
+    letter: &DeadLettered,
+    bus: State<RelayBus<Store>>,
+    tx: &mut Connection,
+) -> Result<(), BoxError> {
+    if letter.handler != "warehouse.ship" {
+        return Ok(());
+    }
+    if let Some(paid) = letter.event::<OrderPaid>(&bus).await? {
+        sqlx::query("INSERT INTO tickets (order_id, problem) VALUES ($1, $2)")
+            .bind(paid.payload.order_id)
+            .bind(&letter.error.message)
+            .execute(tx)
+            .await?;
+    }
+    Ok(())
 }

@@ -11,3 +11,9 @@ CREATE TABLE IF NOT EXISTS customers (
     owed BIGINT NOT NULL,
     spent BIGINT NOT NULL
 );
+
+-- Paid orders that could not be shipped.
+CREATE TABLE IF NOT EXISTS tickets (
+    order_id UUID NOT NULL,
+    problem TEXT NOT NULL
+);

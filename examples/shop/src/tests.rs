@@ -82,6 +82,26 @@ async fn a_failed_email_is_retried_unless_the_provider_rejected_it() {
 }
 
 #[tokio::test]
+async fn a_rejected_shipment_opens_one_ticket() {
+    let test = Test::new(None).await;
+    let (bus, order_id) = (&test.shop.bus, test.place(1).await);
+    bus.drain().await.unwrap();
+    *test.next_status.lock().unwrap() = Some(StatusCode::UNPROCESSABLE_ENTITY);
+    pay(test.shop(), Path(order_id)).await.unwrap();
+    test.advance_days(1).await;
+    test.advance_days(1).await;
+    let mut tx = bus.begin().await.unwrap();
+    let tickets: Vec<(Uuid, String)> = sqlx::query_as("SELECT order_id, problem FROM tickets")
+        .fetch_all(tx.store_transaction().connection())
+        .await
+        .unwrap();
+    assert!(
+        matches!(&tickets[..], [(id, problem)] if *id == order_id && problem.contains("422")),
+        "{tickets:?}"
+    );
+}
+
+#[tokio::test]
 async fn only_an_unpaid_order_gets_a_reminder() {
     let test = Test::new(None).await;
     let [paid, open] = [test.place(1).await, test.place(2).await];
@@ -165,6 +185,8 @@ struct Test {
     shop: Shop,
     clock: FakeClock,
     sent: Arc<Mutex<Vec<String>>>,
+    /// The status with which the partners answer the next request.
+    next_status: Arc<Mutex<Option<StatusCode>>>,
     _folder: TempDir,
 }
 
@@ -179,7 +201,7 @@ impl Test {
         let store = Store::builder(folder.path().join("test.db"));
         let store = store.timers(true).build().await.unwrap();
         store.setup().await.unwrap();
-        let sent = Arc::default();
+        let (sent, next_status) = (Arc::default(), Arc::new(Mutex::new(first_status)));
         let clock = FakeClock::new("2026-01-01T00:00:00Z");
         let bus = RelayBus::builder(store)
             .clock(clock.clone())
@@ -189,7 +211,7 @@ impl Test {
             None => bus,
         };
         let bus = bus
-            .provide(partners(first_status, run.cloned(), Arc::clone(&sent)).await)
+            .provide(partners(next_status.clone(), run.cloned(), Arc::clone(&sent)).await)
             .build()
             .unwrap();
         let mut tx = bus.begin().await.unwrap();
@@ -206,6 +228,7 @@ impl Test {
             },
             clock,
             sent,
+            next_status,
             _folder: folder,
         }
     }
@@ -238,15 +261,14 @@ impl Test {
 }
 
 async fn partners(
-    first_status: Option<StatusCode>,
+    next_status: Arc<Mutex<Option<StatusCode>>>,
     run: Option<Run>,
     sent: Arc<Mutex<Vec<String>>>,
 ) -> Partners {
-    let first_status = Arc::new(Mutex::new(first_status));
     let keys = Arc::new(Mutex::new(HashSet::new()));
     let work = async move |headers: HeaderMap, Json(body): Json<Value>| {
-        if let Some(first_status) = first_status.lock().unwrap().take() {
-            return first_status;
+        if let Some(status) = next_status.lock().unwrap().take() {
+            return status;
         }
         if keys
             .lock()

@@ -92,6 +92,7 @@ pub(super) async fn run(
                 deed.reason,
             )
         }
+        ActionCommand::Erase(deed) => (Action::erase_key(deed.on.key), deed.consent, deed.reason),
         ActionCommand::Purge(deed) => {
             let (completed, dead) = (deed.on.completed, deed.on.dead);
             (Action::Purge { completed, dead }, deed.consent, deed.reason)

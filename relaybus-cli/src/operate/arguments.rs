@@ -166,6 +166,15 @@ pub(crate) enum Question {
         #[arg(long)]
         all: bool,
     },
+    /// List the timers and events of one ordering key, with each handler's status. Exits with 1 if there are none.
+    Timeline(Key),
+}
+
+#[derive(Args)]
+pub(crate) struct Key {
+    /// The ordering key, such as a customer's id.
+    #[arg(value_parser = key)]
+    pub(super) key: OrderingKey,
 }
 
 #[derive(Clone, Copy, ValueEnum)]
@@ -325,6 +334,8 @@ pub(crate) enum ActionCommand {
     Purge(Deed<Ages>),
     /// Remove a recorded retention setting that no service needs any more.
     ClearRetention(Deed<RetentionSetting>),
+    /// Erase the payloads, headers and errors of one ordering key, and delete its pending work, permanently.
+    Erase(Deed<Key>),
 }
 
 #[derive(Args)]

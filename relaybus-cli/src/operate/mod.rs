@@ -17,6 +17,7 @@ mod subscriptions;
 mod suggestions;
 mod tables;
 mod text;
+mod timeline;
 mod timers;
 mod top;
 mod views;

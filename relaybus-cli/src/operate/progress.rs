@@ -1,4 +1,4 @@
-//! Prints the progress of a backfill on standard error while it runs.
+//! Prints the progress of a backfill or an erasure on standard error while it runs.
 
 use std::convert::Infallible;
 use std::io::{Write, stderr};
@@ -10,7 +10,7 @@ use relaybus::clock::{Clock, SystemClock};
 
 use super::views;
 
-/// The delay before progress is first printed. It is short, so that the operator soon sees the backfill's number in the
+/// The delay before progress is first printed. It is short, so that the operator soon sees the action's number in the
 /// audit log.
 const FIRST_POLL: Duration = Duration::from_secs(1);
 const POLL_INTERVAL: Duration = Duration::from_secs(3);
@@ -24,7 +24,7 @@ pub(super) async fn with_progress(
     number: Option<u64>,
     work: impl Future<Output = Result<ActionRecord>>,
 ) -> Result<ActionRecord> {
-    if !matches!(action, Action::Backfill { .. }) {
+    if !matches!(action, Action::Backfill { .. } | Action::EraseKey { .. }) {
         return work.await;
     }
     tokio::select! {
@@ -37,7 +37,7 @@ async fn report(admin: &Admin, action: &Action, mut number: Option<u64>) -> Infa
     let (clock, mut printed) = (SystemClock::default(), String::new());
     clock.sleep(FIRST_POLL).await;
     loop {
-        // Neither a failed poll nor a closed standard error may stop the backfill, which reports its own errors.
+        // Neither a failed poll nor a closed standard error may stop the action, which reports its own errors.
         if let Some(record) = unfinished(admin, action, number).await
             && record.outcome != printed
         {

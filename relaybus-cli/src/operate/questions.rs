@@ -8,13 +8,13 @@ use relaybus::admin::{
 };
 use relaybus::clock::{Clock, SystemClock, Timestamp};
 
-use super::arguments::{DeadListing, Filter, Paging, Question, Status};
+use super::arguments::{DeadListing, Filter, Key, Paging, Question, Status};
 use super::output::Output;
 use super::subscriptions::{self, SubscriptionView};
 use super::suggestions::in_prose;
 use super::tables::Tables;
 use super::text::{Text, Tone};
-use super::{recurring, scans, selection, views};
+use super::{recurring, scans, selection, timeline, views};
 use crate::outcome::{Failure, Outcome};
 
 pub(super) async fn ask(
@@ -91,6 +91,7 @@ pub(super) async fn ask(
                 _ => return Ok(Outcome::Found),
             }
         }
+        Question::Timeline(Key { key }) => return timeline::print(admin, &key, out).await,
         Question::Find { text, after, all } => {
             scans::find(admin, &text, after.as_deref(), all, tables, out).await?
         }

@@ -278,6 +278,7 @@ statements! {
         events_by_id;
         events_between;
         events_before;
+        ids_of_key;
         open_sessions;
         vacuum_holder;
         lock_holders;

@@ -44,6 +44,7 @@ statements! {
         complete_and_commit = complete_and_commit + done;
         delete_session;
         end_batch;
+        clear_errors;
         erase_event;
         finished_events;
         has_rate_limits;
@@ -113,6 +114,7 @@ statements! {
         events_between;
         events_by_id;
         events_newest;
+        ids_of_key;
         give_up = give_up + keys;
         hand_over_dead = hand_over + dead;
         hand_over_followers = hand_over + followers;

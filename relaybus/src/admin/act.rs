@@ -179,7 +179,8 @@ impl Admin {
             Action::Purge {
                 completed: Some(_),
                 ..
-            } | Action::Backfill { .. } | Action::EraseKey { .. }
+            } | Action::Backfill { .. }
+                | Action::EraseKey { .. }
         );
         if progress.planned == 0 && is_counted {
             return Ok(NextChange::One(NOTHING));

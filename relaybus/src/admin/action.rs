@@ -295,7 +295,9 @@ impl Action {
                 .option("type", event_type.as_ref())
                 .flag("discard", *discard),
             Self::Backfill { handler, since } => command.argument(handler).option("since", *since),
-            Self::EraseKey { key } if key.as_str().starts_with('-') => Command::new("erase --").argument(key),
+            Self::EraseKey { key } if key.as_str().starts_with('-') => {
+                Command::new("erase --").argument(key)
+            }
             Self::EraseKey { key } => command.argument(key),
             Self::CancelTimer { name } if name.starts_with('-') => {
                 Command::new("timers cancel --").argument(name)

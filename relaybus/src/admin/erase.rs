@@ -30,8 +30,9 @@ use crate::dead_lettered::DeadLettered;
 use crate::error::{Error, Result};
 use crate::event::{Event, EventId, OrderingKey};
 use crate::store::operate::{Change, Count, Delivery, Listing, StoredEvent};
-use crate::store::subscriptions::SubscriptionChange;
-use crate::store::{DEFAULT_PAGE, DeliveryId, DeliveryStatus, EraseRequest, EventStore, MAX_PAGE, is_erased};
+use crate::store::{
+    DEFAULT_PAGE, DeliveryId, DeliveryStatus, EraseRequest, MAX_PAGE, is_erased,
+};
 
 /// How long a plan counts.
 const COUNTING: Duration = Duration::from_secs(2);
@@ -95,25 +96,42 @@ impl Admin {
             let page = self.timeline(key, after.as_deref()).await?;
             events += page.events.iter().filter(|one| !one.is_erased).count() as u64;
             timers += page.timers.len() as u64;
-            plan.deletes += page.events.iter().map(|one| one.deliveries.len() as u64).sum::<u64>();
+            plan.deletes += page
+                .events
+                .iter()
+                .map(|one| one.deliveries.len() as u64)
+                .sum::<u64>();
             after = page.next;
             if after.is_none() || self.clock.monotonic() >= deadline {
                 break;
             }
         }
-        let count = if after.is_some() { Count::AtLeast } else { Count::Exact };
+        let count = if after.is_some() {
+            Count::AtLeast
+        } else {
+            Count::Exact
+        };
         // Events that retention has erased can still have error texts, so the action runs even if this finds nothing.
         plan.count = None;
         plan.summary = format!(
             "The data of the key {key}: {}, {} and {}",
             counted(count(events), "event", "events"),
-            counted(count(plan.deletes), "unfinished or dead delivery", "unfinished or dead deliveries"),
+            counted(
+                count(plan.deletes),
+                "unfinished or dead delivery",
+                "unfinished or dead deliveries"
+            ),
             counted(count(timers), "timer", "timers")
         );
         plan.notes.extend([
             "this covers the events that are stored when the erasure begins".to_owned(),
             "their ids, their types and the key remain until they are purged, and the audit log keeps the key".to_owned(),
         ]);
+        if !self.store.backend().capabilities().timers {
+            plan.notes.push(
+                "timers are not searched, because this store was opened without them".to_owned(),
+            );
+        }
         plan.warnings.push(match events + timers + plan.deletes {
             0 if after.is_none() => "No event or timer with this key has data: check the spelling of the key".into(),
             _ => "Payloads, headers and errors are deleted permanently. Pending deliveries, dead letters and timers are never handled".into(),
@@ -121,17 +139,21 @@ impl Admin {
         Ok(())
     }
 
-    pub(super) async fn next_erase_change(&self, progress: &mut Progress, key: &OrderingKey) -> Result<NextChange> {
+    pub(super) async fn next_erase_change(
+        &self,
+        progress: &mut Progress,
+        key: &OrderingKey,
+    ) -> Result<NextChange> {
         let mut erasure: Erasure = progress.erasure.take().unwrap_or_default();
         let change = match progress.stage {
             // The audit log entry comes first, so that an interrupted erasure can be continued.
             Stage::None => {
                 progress.stage = Stage::CancellingTimers;
-                NextChange::Admin(NOTHING)
+                NextChange::One(NOTHING)
             }
             Stage::CancellingTimers => {
                 self.cancel_timers_of(key, progress, &mut erasure).await?;
-                NextChange::Admin(NOTHING)
+                NextChange::One(NOTHING)
             }
             Stage::DiscardingPending => {
                 let last: Vec<Delivery> = self.last_pending(key, erasure.until).await?;
@@ -149,12 +171,22 @@ impl Admin {
         Ok(change)
     }
 
-    async fn cancel_timers_of(&self, key: &OrderingKey, progress: &mut Progress, erasure: &mut Erasure) -> Result {
+    async fn cancel_timers_of(
+        &self,
+        key: &OrderingKey,
+        progress: &mut Progress,
+        erasure: &mut Erasure,
+    ) -> Result {
         let deadline: Duration = self.clock.monotonic() + STEP;
         loop {
             let page = self.timers(progress.place.as_deref(), DEFAULT_PAGE).await?;
-            for timer in page.items.iter().filter(|one| one.key.as_ref() == Some(key)) {
-                erasure.timers += u64::from(self.cancel_alone(&timer.name, progress.updated_at).await?);
+            for timer in page
+                .items
+                .iter()
+                .filter(|one| one.key.as_ref() == Some(key))
+            {
+                erasure.timers +=
+                    u64::from(self.cancel_alone(&timer.name, progress.updated_at).await?);
             }
             progress.place = page.next;
             if progress.place.is_none() {
@@ -173,8 +205,13 @@ impl Admin {
             let listing = Listing::Key(handler, key.clone());
             let (mut last, mut after): (VecDeque<Delivery>, Option<String>) = Default::default();
             loop {
-                let page = self.store()?.page(&listing, after.as_deref(), MAX_PAGE).await?;
-                let is_wanted = |one: &Delivery| one.status == DeliveryStatus::Pending && one.stored_at <= until;
+                let page = self
+                    .store()
+                    .page(&listing, after.as_deref(), MAX_PAGE)
+                    .await?;
+                let is_wanted = |one: &Delivery| {
+                    one.status == DeliveryStatus::Pending && one.stored_at <= until
+                };
                 last.extend(page.items.into_iter().filter(is_wanted));
                 last.drain(..last.len().saturating_sub(BATCH));
                 after = page.next;
@@ -190,22 +227,38 @@ impl Admin {
     }
 
     /// Erases pages of the key's events, until one has deliveries to delete first or the step's time is up.
-    async fn scan_key(&self, key: &OrderingKey, progress: &mut Progress, erasure: &mut Erasure) -> Result<NextChange> {
+    async fn scan_key(
+        &self,
+        key: &OrderingKey,
+        progress: &mut Progress,
+        erasure: &mut Erasure,
+    ) -> Result<NextChange> {
         let deadline: Duration = self.clock.monotonic() + STEP;
         while progress.stage != Stage::None && self.clock.monotonic() < deadline {
-            let KeyPage { mut events, scanned, next } = self.key_page(key, progress.place.as_deref()).await?;
+            let KeyPage {
+                mut events,
+                scanned,
+                next,
+            } = self.key_page(key, progress.place.as_deref()).await?;
             events.retain(|event| erasure.covers(event));
             let deliveries: Vec<Delivery> = self.deliveries_of(&events).await?;
             if !deliveries.is_empty() {
                 return self.remove(deliveries, erasure).await;
             }
             erasure.waits_for = None;
-            let ids: Vec<EventId> = events.iter().map(|event| event.envelope.id.clone()).collect();
+            let ids: Vec<EventId> = events
+                .iter()
+                .map(|event| event.envelope.id.clone())
+                .collect();
             if !ids.is_empty() {
                 let mut request = EraseRequest::new(&ids);
                 request.clears_errors = true;
-                erasure.events += self.store.erase_payloads(&request).await?;
-                if self.count_events(&ids, |event| !is_erased(&event.envelope)).await? > 0 {
+                erasure.events += self.store.retention().erase_payloads(&request).await?;
+                if self
+                    .count_events(&ids, |event| !is_erased(&event.envelope))
+                    .await?
+                    > 0
+                {
                     self.clock.sleep(WAIT).await;
                     break;
                 }
@@ -215,11 +268,15 @@ impl Admin {
                 progress.stage = Stage::None;
             }
         }
-        Ok(NextChange::Admin(NOTHING))
+        Ok(NextChange::One(NOTHING))
     }
 
     /// Deletes those of one handler's `deliveries` whose turn it is, or waits for a claimed one.
-    async fn remove(&self, mut deliveries: Vec<Delivery>, erasure: &mut Erasure) -> Result<NextChange> {
+    async fn remove(
+        &self,
+        mut deliveries: Vec<Delivery>,
+        erasure: &mut Erasure,
+    ) -> Result<NextChange> {
         let rank = |one: &Delivery| match one.status {
             DeliveryStatus::Pending => 0,
             DeliveryStatus::Processing => 1,
@@ -227,15 +284,20 @@ impl Admin {
         };
         deliveries.sort_by_key(rank);
         let first: Delivery = deliveries[0].clone();
-        deliveries.retain(|one| one.status == first.status && one.id.handler() == first.id.handler());
+        deliveries
+            .retain(|one| one.status == first.status && one.id.handler() == first.id.handler());
         if first.status == DeliveryStatus::Dead {
             erasure.needs_rescan = true;
-            return Ok(NextChange::Admin(Change::Discard(deliveries)));
+            return Ok(NextChange::One(Change::Discard(deliveries)));
         }
         // A store also skips a pending delivery that belongs to a claimed run.
         let now: Timestamp = self.now().await?;
         match &erasure.waits_for {
-            Some((id, since)) if *id == first.id && now.since(*since) >= MAX_WAIT && self.is_claimed(&first).await? => {
+            Some((id, since))
+                if *id == first.id
+                    && now.since(*since) >= MAX_WAIT
+                    && self.is_claimed(&first).await? =>
+            {
                 return Err(Error::configuration(format!(
                     "the erasure is unfinished, because a worker has claimed `{id}`: wait for that attempt to end, then run `relaybus actions continue` with the number that `relaybus actions` shows"
                 )));
@@ -248,14 +310,14 @@ impl Admin {
     }
 
     async fn is_claimed(&self, delivery: &Delivery) -> Result<bool> {
-        let chain = self.store()?.chain(delivery).await?;
+        let chain = self.store().chain(delivery).await?;
         Ok(delivery.session.is_some() || chain.is_some_and(|chain| chain.first.session.is_some()))
     }
 }
 
 fn discard_pending(deliveries: Vec<Delivery>) -> NextChange {
     match deliveries.is_empty() {
-        true => NextChange::Admin(NOTHING),
-        false => NextChange::Subscription(SubscriptionChange::DiscardPending(deliveries)),
+        true => NextChange::One(NOTHING),
+        false => NextChange::One(Change::DiscardPending(deliveries)),
     }
 }

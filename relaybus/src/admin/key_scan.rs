@@ -23,16 +23,28 @@ pub(super) struct KeyPage {
 impl Admin {
     pub(super) async fn key_page(&self, key: &OrderingKey, after: Option<&str>) -> Result<KeyPage> {
         let cursor: &str = after.unwrap_or(".");
-        let (last, window) = cursor.split_once('.').ok_or_else(|| invalid_cursor(cursor))?;
-        let store = self.store()?;
-        let found = store.ids_of_key(key, Some(window).filter(|text| !text.is_empty())).await?;
+        let (last, window) = cursor
+            .split_once('.')
+            .ok_or_else(|| invalid_cursor(cursor))?;
+        let store = self.store();
+        let found = store
+            .ids_of_key(key, Some(window).filter(|text| !text.is_empty()))
+            .await?;
         let hash = |id: &EventId| format!("{:x}", stable_hash(id.as_str()));
         // If that event has been purged, the window is repeated.
-        let first: usize = found.items.iter().position(|id| hash(id) == last).map_or(0, |place| place + 1);
-        let (ids, rest) = found.items[first..].split_at(EVENTS_AT_ONCE.min(found.items.len() - first));
+        let first: usize = found
+            .items
+            .iter()
+            .position(|id| hash(id) == last)
+            .map_or(0, |place| place + 1);
+        let (ids, rest) =
+            found.items[first..].split_at(EVENTS_AT_ONCE.min(found.items.len() - first));
         let mut events: Vec<StoredEvent> = Vec::new();
         if !ids.is_empty() {
-            events = store.events(EventSearch::Ids(ids), EVENTS_AT_ONCE).await?.items;
+            events = store
+                .events(EventSearch::Ids(ids), EVENTS_AT_ONCE)
+                .await?
+                .items;
             events.sort_by_cached_key(|event| ids.iter().position(|id| *id == event.envelope.id));
         }
         let (scanned, next) = match (ids.last().filter(|_| !rest.is_empty()), found.next) {
@@ -40,7 +52,11 @@ impl Admin {
             (None, Some(next)) => (KEY_WINDOW as u64, Some(format!(".{next}"))),
             (None, None) => (0, None),
         };
-        Ok(KeyPage { events, scanned, next })
+        Ok(KeyPage {
+            events,
+            scanned,
+            next,
+        })
     }
 
     /// The unfinished and dead deliveries of these events, without redaction.
@@ -52,7 +68,7 @@ impl Admin {
         let ids: Vec<DeliveryId> = events.iter().flat_map(of_event).collect();
         let mut found: Vec<Delivery> = Vec::new();
         for ids in ids.chunks(super::selection::BATCH) {
-            found.extend(self.store()?.locate_deliveries(ids).await?);
+            found.extend(self.store().locate_deliveries(ids).await?);
         }
         // An event's deliveries can lie in two chunks, and a store may return all of them for each.
         found.sort_by(|a, b| a.id.cmp(&b.id));

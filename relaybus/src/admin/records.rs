@@ -230,7 +230,9 @@ impl Progress {
         let count: u64 = match self.action {
             Action::CancelTimer { .. } => self.selected,
             Action::ClearRetention { .. } => self.planned,
-            Action::EraseKey { .. } => record.count + self.erasure.as_ref().map_or(0, Erasure::changed),
+            Action::EraseKey { .. } => {
+                record.count + self.erasure.as_ref().map_or(0, Erasure::changed)
+            }
             _ => record.count.saturating_sub(self.uncounted),
         };
         ActionRecord {
@@ -278,7 +280,11 @@ impl Progress {
                 "The cancel has begun".to_owned()
             }
             Action::CancelTimer { .. } => "No timer with this name was pending".to_owned(),
-            Action::EraseKey { .. } => self.erasure.clone().unwrap_or_default().outcome(record.count, record.is_finished),
+            Action::EraseKey { .. } => self
+                .erasure
+                .clone()
+                .unwrap_or_default()
+                .outcome(record.count, record.is_finished),
             Action::ClearRetention { .. } => "The record is cleared".to_owned(),
             _ if record.count == 0 => "Nothing changed".to_owned(),
             Action::Requeue { .. } => format!("{count} requeued"),

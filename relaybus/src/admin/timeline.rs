@@ -53,8 +53,14 @@ impl TimelineEvent {
     /// counts as completed.
     pub fn statuses(&self) -> impl Iterator<Item = (&HandlerId, DeliveryStatus)> {
         self.event.handlers.iter().map(|handler| {
-            let own = self.deliveries.iter().find(|one| one.id.handler() == handler);
-            (handler, own.map_or(DeliveryStatus::Completed, |one| one.status))
+            let own = self
+                .deliveries
+                .iter()
+                .find(|one| one.id.handler() == handler);
+            (
+                handler,
+                own.map_or(DeliveryStatus::Completed, |one| one.status),
+            )
         })
     }
 }
@@ -78,18 +84,31 @@ impl Admin {
         let mut cursor: String = after.unwrap_or(IN_TIMERS).to_owned();
         loop {
             timeline.next = if let Some(after) = cursor.strip_prefix(IN_TIMERS) {
-                let page = self.timers(Some(after).filter(|text| !text.is_empty()), DEFAULT_PAGE).await?;
-                timeline.timers.extend(page.items.into_iter().filter(|one| one.key.as_ref() == Some(key)));
-                Some(page.next.map_or_else(|| ".".to_owned(), |next| format!("{IN_TIMERS}{next}")))
+                let page = self
+                    .timers(Some(after).filter(|text| !text.is_empty()), DEFAULT_PAGE)
+                    .await?;
+                timeline.timers.extend(
+                    page.items
+                        .into_iter()
+                        .filter(|one| one.key.as_ref() == Some(key)),
+                );
+                Some(
+                    page.next
+                        .map_or_else(|| ".".to_owned(), |next| format!("{IN_TIMERS}{next}")),
+                )
             } else {
                 let page = self.key_page(key, Some(&cursor)).await?;
-                timeline.events.extend(self.timeline_events(page.events).await?);
+                timeline
+                    .events
+                    .extend(self.timeline_events(page.events).await?);
                 timeline.scanned += page.scanned;
                 page.next
             };
             let is_full: bool = timeline.events.len() + timeline.timers.len() >= EVENTS_AT_ONCE;
             match &timeline.next {
-                Some(next) if !is_full && self.clock.monotonic() < deadline => cursor.clone_from(next),
+                Some(next) if !is_full && self.clock.monotonic() < deadline => {
+                    cursor.clone_from(next)
+                }
                 _ => return Ok(timeline),
             }
         }
@@ -99,14 +118,16 @@ impl Admin {
         let mut all: Vec<Delivery> = self.deliveries_of(&events).await?;
         let mut shown: Vec<TimelineEvent> = Vec::new();
         for event in events {
-            let Some(event) = with_body(self.store()?, event).await? else {
+            let Some(event) = with_body(self.store(), event).await? else {
                 continue;
             };
             let own = all.extract_if(.., |one| *one.id.event_id() == event.envelope.id);
             let mut deliveries: Vec<Delivery> = own.collect();
             if !deliveries.is_empty() {
                 let secrets = self.redaction.secrets(&event.envelope);
-                deliveries.iter_mut().for_each(|one| self.redact_one(one, Some(&secrets)));
+                deliveries
+                    .iter_mut()
+                    .for_each(|one| self.redact_one(one, Some(&secrets)));
             }
             shown.push(TimelineEvent {
                 event: self.view_of(&event).without_large_body(),

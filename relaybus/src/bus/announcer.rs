@@ -40,7 +40,11 @@ const INTERVAL: Duration = Duration::from_secs(5);
 /// The least time between two checks, however many deliveries die in this process.
 const MIN_PAUSE: Duration = Duration::from_millis(100);
 /// How far each cursor stays behind the present. The first one also lists everything after it.
-const LAGS: [Duration; 3] = [Duration::from_secs(1), Duration::from_secs(20), Duration::from_secs(600)];
+const LAGS: [Duration; 3] = [
+    Duration::from_secs(1),
+    Duration::from_secs(20),
+    Duration::from_secs(600),
+];
 /// More than any store has.
 const MAX_ROWS: usize = 1_000_000;
 
@@ -59,7 +63,12 @@ impl Announcer {
     /// Returns `None` for a bus that has no handler or route for the announcements.
     pub(super) fn of(engine: &Arc<Engine>) -> Option<Arc<Self>> {
         let is_wanted: bool = !engine.handlers.of(&DeadLettered::TYPE).is_empty();
-        is_wanted.then(|| Arc::new(Self { engine: engine.clone(), cursors: Mutex::default() }))
+        is_wanted.then(|| {
+            Arc::new(Self {
+                engine: engine.clone(),
+                cursors: Mutex::default(),
+            })
+        })
     }
 
     pub(super) async fn run(self: Arc<Self>) {
@@ -87,12 +96,20 @@ impl Announcer {
         if let Some(cursors) = cursors {
             return Ok(cursors);
         }
-        let (store, initial) = (self.engine.admin_store()?, self.engine.asked_now().await?.before(LAGS[0]));
+        let (store, initial) = (
+            self.engine.admin_store()?,
+            self.engine.asked_now().await?.before(LAGS[0]),
+        );
         save_cursor(store, initial, Existing::Keep).await?;
         let stored = store.reports(ReportKind::Announced, ALWAYS, 1).await?;
-        let saved = stored.first().and_then(|one| serde_json::from_str(&one.body).ok());
+        let saved = stored
+            .first()
+            .and_then(|one| serde_json::from_str(&one.body).ok());
         let saved: Timestamp = saved.unwrap_or(initial);
-        Ok(cursors.insert(Cursors { listed_to: [saved; 3], saved }))
+        Ok(cursors.insert(Cursors {
+            listed_to: [saved; 3],
+            saved,
+        }))
     }
 
     /// Announces the new deaths, and returns whether there were any.
@@ -107,7 +124,8 @@ impl Announcer {
             // The minimum takes a cursor back after the clock has moved back.
             let from: Timestamp = (*cursor).min(now);
             let until: Timestamp = if lag == LAGS[0] { Timestamp::MAX } else { next };
-            let is_within = |group: &&DeadGroup| from <= until.min(group.last_at) && group.first_at <= until;
+            let is_within =
+                |group: &&DeadGroup| from <= until.min(group.last_at) && group.first_at <= until;
             for group in groups.iter().filter(is_within) {
                 let range = DeadRange {
                     handler: group.handler.clone(),
@@ -129,17 +147,26 @@ impl Announcer {
     async fn announce_all(&self, store: &dyn AdminStore, listing: &Listing) -> Result<bool> {
         let (mut after, mut has_announced): (Option<String>, bool) = (None, false);
         loop {
-            let mut page = store.page(listing, after.as_deref(), EVENTS_AT_ONCE).await?;
+            let mut page = store
+                .page(listing, after.as_deref(), EVENTS_AT_ONCE)
+                .await?;
             // The failure of an announcement is not announced, so that no loop can arise.
-            page.items.retain(|dead| dead.event_type != DeadLettered::TYPE);
+            page.items
+                .retain(|dead| dead.event_type != DeadLettered::TYPE);
             let mut ids: Vec<EventId> = page.items.iter().map(id_of_death).collect();
             ids.extend(page.items.iter().map(|dead| dead.id.event_id().clone()));
-            let stored = store.events(EventSearch::Ids(&ids), 2 * EVENTS_AT_ONCE).await?.items;
-            let stored: HashMap<&EventId, &Envelope> =
-                stored.iter().map(|one| (&one.envelope.id, &one.envelope)).collect();
+            let stored = store
+                .events(EventSearch::Ids(&ids), 2 * EVENTS_AT_ONCE)
+                .await?
+                .items;
+            let stored: HashMap<&EventId, &Envelope> = stored
+                .iter()
+                .map(|one| (&one.envelope.id, &one.envelope))
+                .collect();
             for (dead, id) in page.items.iter().zip(&ids).rev() {
                 if !stored.contains_key(id) {
-                    self.announce(dead, id, stored.get(dead.id.event_id()).copied()).await?;
+                    self.announce(dead, id, stored.get(dead.id.event_id()).copied())
+                        .await?;
                     has_announced = true;
                 }
             }
@@ -164,8 +191,15 @@ impl Announcer {
             is_parked: dead.is_parked,
         };
         let publish = Publish::alone(&self.engine, &self.engine.store, Draft::of(&letter));
-        let publish = publish.global_id(id.to_string()).occurred_at(letter.died_at);
-        publish.caused_by(original).await.map(drop)
+        let publish = publish
+            .global_id(id.to_string())
+            .occurred_at(letter.died_at);
+        match original {
+            Some(event) => publish.caused_by(event),
+            None => publish,
+        }
+        .await
+        .map(drop)
     }
 }
 
@@ -173,12 +207,24 @@ impl Announcer {
 fn id_of_death(dead: &Delivery) -> EventId {
     let handler: u64 = stable_hash(dead.id.handler().as_str());
     // An id can be used again after its event was purged.
-    let event: u64 = stable_hash(&format!("{} {}", dead.id.event_id(), dead.stored_at.as_micros()));
-    EventId::stored(format!("dead-lettered:{handler:016x}{event:016x}:{}", dead.claims))
+    let event: u64 = stable_hash(&format!(
+        "{} {}",
+        dead.id.event_id(),
+        dead.stored_at.as_micros()
+    ));
+    EventId::stored(format!(
+        "dead-lettered:{handler:016x}{event:016x}:{}",
+        dead.claims
+    ))
 }
 
 async fn save_cursor(store: &dyn AdminStore, at: Timestamp, existing: Existing) -> Result {
-    store.put_reports(&[report(ReportKind::Announced, Timestamp::EPOCH, "", &at)], existing).await
+    store
+        .put_reports(
+            &[report(ReportKind::Announced, Timestamp::EPOCH, "", &at)],
+            existing,
+        )
+        .await
 }
 
 impl DeadLettered {
@@ -190,7 +236,10 @@ impl DeadLettered {
     ///
     /// # Cancel safety
     /// This method only reads from the store, so it is safe to cancel.
-    pub async fn event<E: Event>(&self, bus: &RelayBus<impl EventStore>) -> Result<Option<Envelope<E>>> {
+    pub async fn event<E: Event>(
+        &self,
+        bus: &RelayBus<impl EventStore>,
+    ) -> Result<Option<Envelope<E>>> {
         if self.event_type != E::TYPE && !E::FORMERLY.contains(&self.event_type) {
             return Ok(None);
         }
@@ -202,7 +251,10 @@ impl DeadLettered {
 fn original<'a>(engine: &'a Engine, id: &'a EventId) -> BoxFuture<'a, Result<Option<Envelope>>> {
     Box::pin(async move {
         let stored = read_one(engine.admin_store()?, id).await?;
-        let Some(event) = stored.map(|one| one.envelope).filter(|event| !is_erased(event)) else {
+        let Some(event) = stored
+            .map(|one| one.envelope)
+            .filter(|event| !is_erased(event))
+        else {
             return Ok(None);
         };
         Ok(Some(engine.opened(&event)?.unwrap_or(event)))

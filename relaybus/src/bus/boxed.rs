@@ -35,7 +35,14 @@ pub(super) fn run(lifecycle: &Arc<Lifecycle>, until: Until) -> BoxFuture<'_, Res
     Box::pin(async move {
         lifecycle.prepare_manual_run().await?;
         let published = lifecycle.publish_due().await;
-        let run = || run_manually(&lifecycle.engine, lifecycle.states(), &lifecycle.dispatchers, until);
+        let run = || {
+            run_manually(
+                &lifecycle.engine,
+                lifecycle.states(),
+                &lifecycle.dispatchers,
+                until,
+            )
+        };
         let mut attempts: usize = run().await?;
         for batches in 1.. {
             if until == Until::OneRound || !lifecycle.announce_dead_letters().await? {

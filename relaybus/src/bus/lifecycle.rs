@@ -308,10 +308,19 @@ impl Lifecycle {
         let mut tasks: Vec<AbortOnDrop> = Vec::new();
         #[cfg(feature = "cron")]
         tasks.extend(self.start_schedules().await?);
-        if let Some(announcer) = self.announcer.clone().filter(|_| engine.options.dispatcher.enabled) {
+        if let Some(announcer) = self
+            .announcer
+            .clone()
+            .filter(|_| engine.options.dispatcher.enabled)
+        {
             announcer.begin().await?;
             let run = move |_| announcer.clone().run();
-            tasks.push(super::supervise::spawn(engine, "dead letter task", Stage::Announce, run));
+            tasks.push(super::supervise::spawn(
+                engine,
+                "dead letter task",
+                Stage::Announce,
+                run,
+            ));
         }
         self.connect().await?;
         let dispatches = engine.options.dispatcher.enabled && !engine.handlers.by_id.is_empty();

@@ -35,7 +35,10 @@ impl State {
                 event.headers = Headers::stored(ERASED_HEADERS.to_owned());
                 erased += 1;
             }
-            let row = self.ids.get(id).and_then(|position| self.events.get_mut(position));
+            let row = self
+                .ids
+                .get(id)
+                .and_then(|position| self.events.get_mut(position));
             if let Some(row) = row.filter(|row| request.clears_errors && is_erased(&row.event)) {
                 for delivery in &mut row.deliveries {
                     (delivery.last_error, delivery.failures) = Default::default();

@@ -207,13 +207,6 @@ impl<'a, S: EventStore> Publish<'a, S> {
         self.settings.is_global_id = true;
         self.id(id)
     }
-
-    /// Links the event to its cause, as if the handler of `cause` published it.
-    pub(crate) fn caused_by(mut self, cause: Option<&crate::envelope::Envelope>) -> Self {
-        self.settings.correlation_id = cause.map(|event| event.correlation_id.clone());
-        self.settings.causation_id = cause.map(|event| event.id.as_str().into());
-        self
-    }
 }
 
 /// A builder for publishing several events with one call to the store. Set any options, then await it to write the

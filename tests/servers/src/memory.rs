@@ -5,25 +5,33 @@ use std::process::Command;
 
 const VARIABLE: &str = "RELAYBUS_TEST_CAPPED";
 
-/// In the process that [`run_capped`] started, returns its `argument`.
+/// In the process that [`capped`] started, returns its `argument`.
 pub fn capped_argument() -> Option<String> {
     std::env::var(VARIABLE).ok()
 }
 
-/// Runs the calling test again in a new process, which can allocate at most `cap` MiB, and prints its output.
+/// The command that runs the calling test again, in a process that can allocate at most `cap` MiB.
+///
+/// # Errors
+/// If the test program cannot be found.
+pub fn capped(cap: u64, argument: &str) -> Result<Command> {
+    let mut command = Command::new("sh");
+    command
+        .args(["-c", &format!("ulimit -d {} && exec \"$@\"", cap << 10), "sh"])
+        .arg(std::env::current_exe()?)
+        .args(["--exact", "--nocapture", std::thread::current().name().unwrap_or_default()])
+        .env(VARIABLE, argument)
+        // Freed memory then leaves the process at once, so that one measurement does not include another.
+        .env("MALLOC_MMAP_THRESHOLD_", "131072");
+    Ok(command)
+}
+
+/// Runs [`capped`], and prints its output.
 ///
 /// # Errors
 /// If that test fails.
 pub fn run_capped(cap: u64, argument: &str) -> Result<()> {
-    let thread = std::thread::current();
-    let output = Command::new("sh")
-        .args(["-c", &format!("ulimit -d {} && exec \"$@\"", cap << 10), "sh"])
-        .arg(std::env::current_exe()?)
-        .args(["--exact", "--nocapture", thread.name().unwrap_or_default()])
-        .env(VARIABLE, argument)
-        // Freed memory then leaves the process at once, so that one measurement does not include another.
-        .env("MALLOC_MMAP_THRESHOLD_", "131072")
-        .output()?;
+    let output = capped(cap, argument)?.output()?;
     let [out, errors] = [&output.stdout, &output.stderr].map(|text| String::from_utf8_lossy(text));
     println!("{out}");
     if !output.status.success() || !out.contains(" 1 passed") {

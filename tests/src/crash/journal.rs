@@ -15,10 +15,14 @@ pub(crate) const DEADLOCK: &str = "40P01";
 
 /// A file to append to.
 #[derive(Debug)]
-pub(crate) struct Journal(File);
+pub struct Journal(File);
 
 impl Journal {
-    pub(crate) fn open(path: &Path) -> std::io::Result<Self> {
+    /// Opens the journal for appending.
+    ///
+    /// # Errors
+    /// If the file cannot be opened.
+    pub fn open(path: &Path) -> std::io::Result<Self> {
         OpenOptions::new()
             .create(true)
             .append(true)
@@ -27,7 +31,7 @@ impl Journal {
     }
 
     /// Appends a line.
-    pub(crate) fn write(&self, line: &fmt::Arguments<'_>) {
+    pub fn write(&self, line: &fmt::Arguments<'_>) {
         let text = format!("\n{line} .");
         let written = (&self.0).write(text.as_bytes());
         assert_eq!(
@@ -50,7 +54,7 @@ fn now_micros() -> u128 {
 }
 
 /// Reads a file's lines, skipping truncated ones.
-pub(crate) fn lines(path: &Path) -> Vec<String> {
+pub fn lines(path: &Path) -> Vec<String> {
     let bytes = std::fs::read(path).unwrap_or_default();
     let text = String::from_utf8_lossy(&bytes);
     text.lines()

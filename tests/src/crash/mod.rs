@@ -43,7 +43,7 @@ use relaybus::{BoxError, DispatcherOptions, RelayBus, RetryPolicy, bus::RelayBus
 use crate::sim::features::Features;
 pub use base::Base;
 pub use chaos::{Report, run};
-pub(crate) use journal::{Journal, lines};
+pub use journal::{Journal, lines};
 
 /// Length of a worker's lease.
 const LEASE: Duration = Duration::from_secs(2);

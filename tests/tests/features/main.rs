@@ -14,6 +14,7 @@ mod batches;
 mod bounds;
 mod changes;
 mod checks;
+mod customers;
 mod delays;
 mod failures;
 mod jobs;
@@ -31,6 +32,8 @@ mod sources;
 mod stopped_bus;
 mod subscriptions;
 mod timers;
+
+use customers::{dead_letters, erasure, key_rate};
 
 /// One test for each scenario on the store that `TestDatabase::$store` creates.
 macro_rules! tests {
@@ -53,6 +56,12 @@ macro_rules! on {
             subscriptions::workers_that_start_after_the_api_get_its_events_in_key_order
             subscriptions::drain_handles_what_another_bus_published
             subscriptions::a_backfill_adds_and_an_unsubscribe_discards_hundreds_of_deliveries
+            dead_letters::every_death_is_announced_once_among_several_buses
+            dead_letters::drain_handles_the_announcements_of_its_own_dead_letters
+            erasure::an_erasure_removes_what_the_timeline_shows_and_nothing_else
+            erasure::an_erasure_waits_for_a_running_attempt_and_starts_no_follower
+            erasure::a_timeline_and_an_erasure_find_a_key_in_every_window
+            key_rate::new_customers_overtake_two_hundred_throttled_backlogs
             delays::delayed_events_of_a_key_run_one_at_a_time_in_the_order_of_their_due_times
             delays::a_delayed_event_waits_behind_what_was_published_before_it_was_due
             scheduling::higher_priorities_run_first_and_tenants_alternate
@@ -115,6 +124,8 @@ macro_rules! on_durable {
             jobs::a_job_ends_beside_many_blocked_keys
             jobs::overlapping_jobs_both_end_and_the_last_one_leaves_nothing
             memory_use::no_admin_read_takes_much_more_memory_than_an_export
+            erasure::an_erasure_survives_kills_beside_a_publisher_of_its_key
+            key_rate::the_rate_of_a_key_holds_when_its_owner_is_killed
             processes::a_rolling_deployment_loses_no_event_when_a_worker_is_killed
             processes::global_concurrency_and_global_rate_hold_when_workers_are_killed_or_stopped
             processes::a_recurring_event_is_published_once_per_scheduled_time_although_processes_are_killed

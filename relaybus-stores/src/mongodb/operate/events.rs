@@ -2,14 +2,16 @@
 
 use mongodb::bson::{Bson, Document, doc};
 use relaybus::Result;
-use relaybus::event::EventId;
-use relaybus::store::operate::{EventSearch, Page, StoredEvent, largest_body};
+use relaybus::event::{EventId, OrderingKey};
+use relaybus::store::operate::{
+    EventSearch, KEY_WINDOW, Page, StoredEvent, invalid_cursor, largest_body,
+};
 
 use super::Operator;
 use super::cursor::IndexRange;
 use crate::ids::{uuid_bytes, uuid_text};
 use crate::mongodb::connection::commands::{id_parts, rows};
-use crate::mongodb::encoding::documents::{Row, event_id};
+use crate::mongodb::encoding::documents::{Row, event_id, long, number_at};
 
 /// The number of `char::MAX` characters that are appended to a prefix to form the upper bound of a prefix search. No
 /// event id is this long, so every id that starts with the prefix sorts below the bound.
@@ -68,6 +70,51 @@ impl Operator {
             .take(limit)
             .collect();
         Ok(Page { items, next })
+    }
+
+    /// The cursor is the time and position of the window's last event. Two events can share those, so a window includes all
+    /// that do.
+    pub(super) async fn read_ids_of_key(
+        &self,
+        key: &OrderingKey,
+        after: Option<&str>,
+    ) -> Result<Page<EventId>> {
+        let mut filter = doc! { "at": { "$gte": i64::MIN } };
+        if let Some(text) = after {
+            let parsed = text
+                .split_once('_')
+                .and_then(|(at, n)| at.parse::<i64>().ok().zip(n.parse::<i64>().ok()));
+            let (at, n) = parsed.ok_or_else(|| invalid_cursor(text))?;
+            filter = doc! { "at": { "$lte": at }, "$nor": [{ "at": at, "n": { "$gte": n } }] };
+        }
+        let newest_first = |filter: Document| {
+            self.db
+                .connections
+                .query(filter)
+                .then(doc! { "$sort": { "at": -1, "n": -1 } })
+        };
+        let mut commands = self.admin_commands();
+        let last = newest_first(filter.clone())
+            .then(doc! { "$project": { "_id": 0, "at": 1, "n": 1 } })
+            .then(doc! { "$skip": long(KEY_WINDOW - 1) })
+            .then(doc! { "$limit": 1 });
+        let last = commands.fetch_hinted("age", last).await?.pop();
+        let last: Option<(i64, i64)> =
+            last.and_then(|one| number_at(&one, "at").zip(number_at(&one, "n")));
+        let mut conditions = vec![
+            filter,
+            doc! { "$or": [{ "k": key.as_str() }, { "ko": key.as_str() }] },
+        ];
+        conditions.extend(last.map(
+            |(at, n)| doc! { "at": { "$gte": at }, "$nor": [{ "at": at, "n": { "$lt": n } }] },
+        ));
+        let of_key =
+            newest_first(doc! { "$and": conditions }).then(doc! { "$project": { "_id": 1 } });
+        let found = rows(commands.fetch_hinted("age", of_key).await?)?;
+        Ok(Page {
+            items: found.into_iter().filter_map(|row| row.event_id).collect(),
+            next: last.map(|(at, n)| format!("{at}_{n}")),
+        })
     }
 }
 

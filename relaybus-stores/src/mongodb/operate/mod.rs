@@ -46,7 +46,7 @@ use std::time::Duration;
 
 use relaybus::Result;
 use relaybus::clock::Timestamp;
-use relaybus::event::EventId;
+use relaybus::event::{EventId, OrderingKey};
 use relaybus::registry::HandlerId;
 use relaybus::store::operate::{
     AdminStore, Answer, Chain, Count, Counting, DatabaseProblem, DeadGroup, DeadRange, Delivery,
@@ -232,6 +232,14 @@ impl AdminStore for Operator {
         limit: usize,
     ) -> Answer<'a, Page<StoredEvent>> {
         self.with_query_permit(self.read_events(search, limit))
+    }
+
+    fn ids_of_key<'a>(
+        &'a self,
+        key: &'a OrderingKey,
+        after: Option<&'a str>,
+    ) -> Answer<'a, Page<EventId>> {
+        self.with_query_permit(self.read_ids_of_key(key, after))
     }
 
     fn lists_newest_first(&self) -> bool {

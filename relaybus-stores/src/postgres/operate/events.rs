@@ -2,8 +2,9 @@
 //! bus generates increase over time.
 
 use relaybus::Result;
+use relaybus::event::{EventId, OrderingKey};
 use relaybus::store::operate::{
-    COUNTED, EventSearch, Page, StoredEvent, invalid_cursor, largest_body,
+    COUNTED, EventSearch, KEY_WINDOW, Page, StoredEvent, invalid_cursor, largest_body,
 };
 use sqlx::Row;
 use sqlx::postgres::PgRow;
@@ -11,7 +12,7 @@ use sqlx::postgres::PgRow;
 use super::{Operator, rows};
 use crate::ids::uuid_bytes;
 use crate::postgres::connection::admin_query::AdminQuery;
-use crate::postgres::encoding::args::{Binds, encode_id};
+use crate::postgres::encoding::args::{Binds, decode_id, encode_id};
 use crate::postgres::encoding::event_columns::envelope;
 
 /// An upper bound that sorts after every stored event id.
@@ -32,10 +33,7 @@ pub(super) async fn search(
         }
         EventSearch::Prefix(prefix) => (&store.db.sql.events_between, ranges_of(prefix)),
         EventSearch::Newest(after) => {
-            let before = match after {
-                Some(text) => decode_cursor(text).ok_or_else(|| invalid_cursor(text))?,
-                None => END.to_vec(),
-            };
+            let before = upper_bound(after)?;
             (
                 &store.db.sql.events_before,
                 Binds::default().bind("before", before),
@@ -62,6 +60,38 @@ pub(super) async fn search(
             .filter_map(|row| row.1)
             .collect(),
     })
+}
+
+pub(super) async fn ids_of_key(
+    store: &Operator,
+    key: &OrderingKey,
+    after: Option<&str>,
+) -> Result<Page<EventId>> {
+    let binds = Binds::default()
+        .bind("before", upper_bound(after)?)
+        .bind("window", rows::bigint(KEY_WINDOW))
+        .bind("key", key.as_str());
+    let read = |row: &PgRow| Ok((row.try_get(0)?, row.try_get(1)?, row.try_get(2)?));
+    let query = AdminQuery::new("scan the events of a key", &store.db.sql.ids_of_key, binds);
+    let found: Vec<(Vec<u8>, bool, bool)> = query.fetch(&store.db.connections, read).await?;
+    let of_key = found.iter().filter(|(_, has_key, _)| *has_key);
+    Ok(Page {
+        items: of_key
+            .filter_map(|(id, ..)| decode_id(id))
+            .map(EventId::stored)
+            .collect(),
+        next: found
+            .last()
+            .filter(|(.., is_last)| *is_last)
+            .map(|(id, ..)| encode_cursor(id)),
+    })
+}
+
+fn upper_bound(cursor: Option<&str>) -> Result<Vec<u8>> {
+    match cursor {
+        Some(text) => decode_cursor(text).ok_or_else(|| invalid_cursor(text)),
+        None => Ok(END.to_vec()),
+    }
 }
 
 /// Decodes a row into the stored id and the event. The event is `None` if another program wrote a row that cannot be

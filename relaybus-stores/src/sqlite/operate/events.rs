@@ -1,7 +1,7 @@
 //! Admin queries that find events by id, by id prefix, or newest first.
 
-use relaybus::store::operate::{COUNTED, EventSearch, Page, StoredEvent, largest_body};
-use relaybus::{Result, event::EventId};
+use relaybus::store::operate::{COUNTED, EventSearch, KEY_WINDOW, Page, StoredEvent, largest_body};
+use relaybus::{Result, event::EventId, event::OrderingKey};
 use sqlx::Row;
 use sqlx::sqlite::SqliteRow;
 
@@ -9,7 +9,7 @@ use super::Operator;
 use super::cursor::{PageCursor, page_of, rows_for};
 use super::rows::stored_event;
 use crate::ids::uuid_bytes;
-use crate::sqlite::encoding::args::{Binds, encode_id, integer, json_array};
+use crate::sqlite::encoding::args::{Binds, decode_id, encode_id, integer, json_array};
 
 /// The prefix of the pagination cursors of the newest-first event list. It lets the list reject another list's cursor.
 const NEWEST: &str = "e";
@@ -94,4 +94,38 @@ async fn newest(store: &Operator, after: Option<&str>, limit: usize) -> Result<P
     };
     let rows = store.fetch(&store.db.sql.operate.events_newest, binds, read);
     Ok(page_of(NEWEST, rows.await?, limit))
+}
+
+pub(super) async fn ids_of_key(
+    store: &Operator,
+    key: &OrderingKey,
+    after: Option<&str>,
+) -> Result<Page<EventId>> {
+    let before = PageCursor::read(NEWEST, after)?.map_or(i64::MAX, |after| after.seq);
+    let binds = Binds::default()
+        .with("seq", before)
+        .with("window", integer(KEY_WINDOW))
+        .with("key", key.as_str());
+    let read = |row: &SqliteRow| {
+        let id = decode_id(row.try_get(0)?).filter(|_| row.try_get(2).unwrap_or(false));
+        Ok((id, row.try_get::<bool, _>(3)?.then_some(row.try_get(1)?)))
+    };
+    let found: Vec<(Option<String>, Option<i64>)> = store
+        .fetch(&store.db.sql.operate.ids_of_key, binds, read)
+        .await?;
+    let cursor = |seq: i64| {
+        PageCursor {
+            seq,
+            ..PageCursor::default()
+        }
+        .text(NEWEST)
+    };
+    Ok(Page {
+        next: found.last().and_then(|(_, seq)| seq.map(cursor)),
+        items: found
+            .into_iter()
+            .filter_map(|(id, _)| id)
+            .map(EventId::stored)
+            .collect(),
+    })
 }

@@ -51,7 +51,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use relaybus::clock::Timestamp;
-use relaybus::event::EventId;
+use relaybus::event::{EventId, OrderingKey};
 use relaybus::registry::HandlerId;
 use relaybus::store::operate::{
     AdminStore, Answer, Chain, Count, Counting, DatabaseProblem, DeadGroup, DeadRange, Delivery,
@@ -193,6 +193,14 @@ impl AdminStore for Operator {
         limit: usize,
     ) -> Answer<'a, Page<StoredEvent>> {
         Box::pin(events::events(self, search, limit))
+    }
+
+    fn ids_of_key<'a>(
+        &'a self,
+        key: &'a OrderingKey,
+        after: Option<&'a str>,
+    ) -> Answer<'a, Page<EventId>> {
+        Box::pin(events::ids_of_key(self, key, after))
     }
 
     fn lists_newest_first(&self) -> bool {

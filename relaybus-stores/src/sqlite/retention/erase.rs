@@ -31,10 +31,13 @@ impl Retention {
             .iter()
             .map(|id| hex::encode(encode_id(id.as_str())))
             .collect();
-        let binds = Binds::default()
-            .with("ids", json_list(ids.iter().map(String::as_str)))
-            .with("headers", ERASED_HEADERS)
-            .with("keeps_dead", request.keeps_dead);
+        let of_events = || {
+            let ids = json_list(ids.iter().map(String::as_str));
+            Binds::default()
+                .with("ids", ids)
+                .with("headers", ERASED_HEADERS)
+        };
+        let binds = of_events().with("keeps_dead", request.keeps_dead);
         let finished = self
             .db
             .connections
@@ -64,6 +67,13 @@ impl Retention {
                 .iter()
                 .map(|outcomes| changes(outcomes, 0))
                 .sum::<u64>();
+        }
+        if request.clears_errors {
+            let call = Call::new(&self.db.sql.fixed.clear_errors, of_events());
+            self.db
+                .connections
+                .write_together("erase errors", vec![call])
+                .await?;
         }
         Ok(erased)
     }

@@ -61,5 +61,10 @@ SELECT e.seq, e.handlers FROM {events} e WHERE e.id IN (SELECT unhex(value) FROM
 -- name: erase_event
 UPDATE {events} SET payload = :payload, headers = :headers WHERE seq = :seq AND handlers = :handlers;
 
+-- name: clear_errors
+-- Clears the errors that the completion history keeps for the erased events among `ids`.
+UPDATE {completed_deliveries} SET last_error = NULL WHERE last_error IS NOT NULL
+  AND seq IN (SELECT seq FROM {events} WHERE id IN (SELECT unhex(value) FROM json_each(:ids)) AND headers = :headers);
+
 -- name: unerased_events
 SELECT seq, id, headers = :headers FROM {events} WHERE seq > :after ORDER BY seq LIMIT :limit + 0;

@@ -209,6 +209,13 @@ WHERE (length(l.id) = 16) = :uuids LIMIT :limit + 0;
 -- name: events_newest
 SELECT {>event} FROM {events} e WHERE e.seq < :seq ORDER BY e.seq DESC LIMIT :limit + 0;
 
+-- name: ids_of_key
+-- The events with this key among the next `window` events, and the last of that window if it is full.
+-- binds: seq window key
+WITH last AS MATERIALIZED (SELECT (SELECT seq FROM {events} WHERE seq < :seq ORDER BY seq DESC LIMIT 1 OFFSET :window - 1) AS seq)
+SELECT e.id, e.seq, e.key IS :key, e.seq IS last.seq FROM last CROSS JOIN {events} e
+WHERE e.seq < :seq AND e.seq >= coalesce(last.seq, 0) AND (e.key = :key OR e.seq = last.seq) ORDER BY e.seq DESC;
+
 -- name: sessions
 SELECT owner, expires_at, (SELECT group_concat(value, char(10)) FROM json_each(handlers)) AS handlers,
   EXISTS (SELECT 1 FROM {meta} WHERE name = 'clock' AND value = :clock) AS same_clock

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use super::{Interceptor, Part};
 use crate::clock::Timestamp;
-use crate::event::EventId;
+use crate::event::{EventId, OrderingKey};
 use crate::handler_id::HandlerId;
 use crate::store::operate::{
     AdminStore, Answer, Chain, Count, Counting, DatabaseProblem, DeadGroup, DeadRange, Delivery,
@@ -362,6 +362,14 @@ impl<I: Interceptor> AdminStore for Through<I> {
         self.call(Part::Admin, "events", move |inner| {
             inner.admin.events(search, limit)
         })
+    }
+
+    fn ids_of_key<'a>(
+        &'a self,
+        key: &'a OrderingKey,
+        after: Option<&'a str>,
+    ) -> Answer<'a, Page<EventId>> {
+        self.call(Part::Admin, "ids_of_key", move |inner| inner.admin.ids_of_key(key, after))
     }
 
     fn lists_newest_first(&self) -> bool {

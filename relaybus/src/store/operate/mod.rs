@@ -38,7 +38,8 @@ pub(crate) use error_id::pattern_of;
 #[doc(hidden)]
 pub use queries::invalid_cursor;
 pub use queries::{
-    DeadGroup, DeadRange, EventSearch, Listing, Page, Pause, PauseTarget, Queue, Session,
+    DeadGroup, DeadRange, EventSearch, KEY_WINDOW, Listing, Page, Pause, PauseTarget, Queue,
+    Session,
 };
 pub use reports::{Existing, Report, ReportKind};
 pub use step::{Change, Record, Step};
@@ -57,7 +58,7 @@ use super::{
 };
 use crate::clock::Timestamp;
 use crate::error::Result;
-use crate::event::EventId;
+use crate::event::{EventId, OrderingKey};
 use crate::handler_id::HandlerId;
 
 /// The maximum number of concurrent lookups in the default [`AdminStore::locate_deliveries`].
@@ -201,6 +202,28 @@ pub trait AdminStore: Send + Sync {
     /// Returns up to `limit` events that match `search`, without the bodies that exceed [`largest_body`].
     fn events<'a>(&'a self, search: EventSearch<'a>, limit: usize)
     -> Answer<'a, Page<StoredEvent>>;
+
+    /// Examines the next [`KEY_WINDOW`] events in the order of [`EventSearch::Newest`], and returns the ids of those that
+    /// have the ordering key `key`, including delayed ones.
+    ///
+    /// The default reads those events, where a database should compare the keys on its server.
+    fn ids_of_key<'a>(
+        &'a self,
+        key: &'a OrderingKey,
+        after: Option<&'a str>,
+    ) -> Answer<'a, Page<EventId>> {
+        Box::pin(async move {
+            let Page { items, next } = self.events(EventSearch::Newest(after), KEY_WINDOW).await?;
+            let events = items.into_iter().map(|event| event.envelope);
+            let items = events
+                .filter(|event| event.key.as_ref() == Some(key))
+                .map(|event| event.id);
+            Ok(Page {
+                items: items.collect(),
+                next,
+            })
+        })
+    }
 
     /// Returns whether [`EventSearch::Newest`] lists all events newest first, including those whose id the publisher
     /// chose. Only then does a search report how far back in time it has gone.

@@ -116,6 +116,9 @@ pub fn invalid_cursor(text: &str) -> Error {
     ))
 }
 
+/// How many events one call of [`AdminStore::ids_of_key`](super::AdminStore::ids_of_key) examines.
+pub const KEY_WINDOW: usize = 10_000;
+
 /// Which events to read.
 #[derive(Clone, Copy, Debug)]
 pub enum EventSearch<'a> {
