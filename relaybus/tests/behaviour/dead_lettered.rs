@@ -9,6 +9,11 @@ use crate::kit::{
     start_time,
 };
 
+/// A form of [`Placed`] that its handlers cannot decode.
+#[derive(Event, serde::Serialize, serde::Deserialize)]
+#[event("order.placed.v1")]
+struct Garbled {}
+
 fn bus_at(store: &MemoryStore, now: Timestamp) -> RelayBusBuilder<MemoryStore> {
     RelayBus::builder(store.clone()).clock(VirtualClock::starting_at(now))
 }
@@ -106,6 +111,19 @@ async fn a_poison_message_is_announced() {
     pass(secs(60)).await;
     let codes = Vec::from_iter(seen.all().into_iter().map(|one| one.error.code.unwrap()));
     assert_eq!(codes, ["RELAYBUS_ATTEMPTS_EXHAUSTED"]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_undecodable_payload_is_announced() {
+    let seen: Seen<DeadLettered> = Seen::default();
+    let healthy = Handler::new("hooks", |_: Envelope<Placed>, _| async {});
+    let bus = memory().handler(healthy).handler(alerts(&seen));
+    let bus = bus.build().unwrap();
+    bus.start().await.unwrap();
+    bus.publish_detached(Garbled {}).await.unwrap();
+    pass(secs(3_600)).await;
+    let codes = Vec::from_iter(seen.all().into_iter().map(|one| one.error.code.unwrap()));
+    assert_eq!(codes, ["RELAYBUS_EVENT_VALIDATION"]);
 }
 
 #[test]

@@ -5,22 +5,14 @@ use std::time::Duration;
 
 use relaybus::admin::{Action, DeadLetters, DeliveryId, HandlerId};
 use relaybus::retry::{Attempts, RetryOverrides};
-use relaybus::{DeadLettered, Envelope, Error, Event, Handler, RelayBus};
+use relaybus::{DeadLettered, Envelope, Error, Handler, RelayBus};
 use relaybus_tests::database::TestDatabase;
 use relaybus_tests::deployment::start;
-use serde::{Deserialize, Serialize};
 
 use super::{HookDue, act, hook, store};
 use crate::checks::until;
 
 const HOOKS: HandlerId = HandlerId::from_static("hooks");
-
-/// A form of [`HookDue`] that its handler cannot decode.
-#[derive(Event, Serialize, Deserialize)]
-#[event("hook.due.v1", key = customer)]
-struct Garbled {
-    customer: String,
-}
 
 type Letters = Arc<Mutex<Vec<Envelope<DeadLettered>>>>;
 
@@ -91,12 +83,6 @@ pub(crate) async fn every_death_is_announced_once_among_several_buses(database: 
             .unwrap();
     }
     worker
-        .publish_detached(Garbled {
-            customer: "garbled".into(),
-        })
-        .await
-        .unwrap();
-    worker
         .publish_detached(hook("operator", ""))
         .id("delayed")
         .delay("1h")
@@ -111,7 +97,7 @@ pub(crate) async fn every_death_is_announced_once_among_several_buses(database: 
     )
     .await;
     until("every death is announced", async || {
-        keys_of(&letters).len() >= 5
+        keys_of(&letters).len() >= 4
     })
     .await;
 
@@ -161,7 +147,7 @@ pub(crate) async fn every_death_is_announced_once_among_several_buses(database: 
     restarted.build().unwrap().drain().await.unwrap();
     assert_eq!(
         keys_of(&letters),
-        ["error", "error", "garbled", "operator", "panic", "timeout"]
+        ["error", "error", "operator", "panic", "timeout"]
     );
 }
 
