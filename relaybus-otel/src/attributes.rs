@@ -13,7 +13,7 @@ use relaybus::observe::{AttemptInfo, ErrorInfo};
 use crate::names::{self, OUTBOX, Operation};
 
 /// Most lists that a thread keeps: strangers choose the routing keys of what is received.
-const MOST_KEPT: usize = 10_000;
+const MAX_KEPT: usize = 10_000;
 
 /// Which attributes a list has beside its destination.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -128,7 +128,7 @@ impl Kept {
         if let Some(list) = of_shape.and_then(|lists| lists.get(who)?.get(destination)) {
             return list.clone();
         }
-        if self.count == MOST_KEPT {
+        if self.count == MAX_KEPT {
             *self = Self::default();
         }
         self.count += 1;
@@ -156,7 +156,7 @@ mod tests {
     fn the_attribute_cache_is_bounded_however_many_destinations_exist() {
         let first = Rc::downgrade(&Shape::Place.of("rabbitmq", "first"));
         assert!(first.upgrade().is_some());
-        for number in 0..MOST_KEPT {
+        for number in 0..MAX_KEPT {
             Shape::Place.of("rabbitmq", &number.to_string());
         }
         assert!(first.upgrade().is_none());

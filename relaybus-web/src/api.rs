@@ -17,7 +17,7 @@ use serde_json::json;
 
 use crate::actions::{self, Operation};
 use crate::reading::in_time;
-use crate::request::{AuthorizedRequest, PATIENCE, ROWS, status_of};
+use crate::request::{AuthorizedRequest, ROWS, SCAN_TIMEOUT, status_of};
 use crate::site::KINDS;
 use crate::subscriptions;
 
@@ -65,7 +65,7 @@ async fn answer(request: &AuthorizedRequest) -> Answer {
                 .deliveries_within(
                     &request.deliveries(admin.now().await?).await?,
                     ROWS,
-                    PATIENCE,
+                    SCAN_TIMEOUT,
                 )
                 .await?,
         ),
@@ -91,7 +91,7 @@ async fn answer(request: &AuthorizedRequest) -> Answer {
         "actions" => json(admin.actions(request.value("before")?, ROWS).await?),
         "find" => json(
             admin
-                .find_within(&request.needed::<String>("q")?, after, PATIENCE)
+                .find_within(&request.needed::<String>("q")?, after, SCAN_TIMEOUT)
                 .await?,
         ),
         _ => Ok(StatusCode::NOT_FOUND.into_response()),

@@ -10,7 +10,7 @@ use axum::response::{IntoResponse, Response};
 use serde_json::json;
 
 /// The longest text of a rejection that is passed on.
-const MOST_BYTES: usize = 16_384;
+const MAX_BYTES: usize = 16_384;
 
 pub(crate) async fn as_json(request: Request, next: Next) -> Response {
     let response: Response = next.run(request).await;
@@ -23,7 +23,7 @@ pub(crate) async fn as_json(request: Request, next: Next) -> Response {
         return response;
     }
     let (mut head, body) = response.into_parts();
-    let text = to_bytes(body, MOST_BYTES).await.unwrap_or_default();
+    let text = to_bytes(body, MAX_BYTES).await.unwrap_or_default();
     let message: &str = match std::str::from_utf8(&text) {
         Ok("") | Err(_) => status.canonical_reason().unwrap_or_default(),
         Ok(text) => text,

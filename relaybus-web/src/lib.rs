@@ -42,6 +42,8 @@ mod dashboard;
 mod guard;
 #[doc(hidden)]
 pub mod input;
+#[cfg(feature = "prometheus")]
+mod metrics;
 mod pages;
 mod probes;
 mod reading;
@@ -55,5 +57,5 @@ mod view;
 pub use access::{Access, HeaderAccess};
 pub use dashboard::Dashboard;
 #[cfg(feature = "prometheus")]
-pub use probes::metrics;
+pub use metrics::metrics;
 pub use server::Server;

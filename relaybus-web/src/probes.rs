@@ -1,5 +1,4 @@
-//! The health, readiness and metrics endpoints, which need no authentication. The probes share the cached
-//! overview with the pages.
+//! The health and readiness endpoints, which need no authentication. They share the cached overview with the pages.
 
 use std::sync::Arc;
 
@@ -39,21 +38,4 @@ fn status(is_well: bool) -> StatusCode {
     } else {
         StatusCode::SERVICE_UNAVAILABLE
     }
-}
-
-/// Returns a router that serves the Prometheus metrics of `registry` at `/metrics`, without authentication.
-/// Merge it with the dashboard's router, or serve it on a separate port.
-#[doc(alias = "prometheus")]
-#[cfg(feature = "prometheus")]
-pub fn metrics<S: Clone + Send + Sync + 'static>(
-    registry: prometheus::Registry,
-) -> axum::Router<S> {
-    let page = axum::routing::get(move || async move {
-        let text = prometheus::TextEncoder::new().encode_to_string(&registry.gather());
-        (
-            [("content-type", prometheus::TEXT_FORMAT)],
-            text.map_err(|_| StatusCode::INTERNAL_SERVER_ERROR),
-        )
-    });
-    axum::Router::new().route("/metrics", page)
 }

@@ -26,7 +26,7 @@ use crate::site::Site;
 /// Rows of a list.
 pub(crate) const ROWS: usize = 50;
 /// How long a request goes on scanning for a list or a search, before it offers to continue.
-pub(crate) const PATIENCE: Duration = Duration::from_secs(5);
+pub(crate) const SCAN_TIMEOUT: Duration = Duration::from_secs(5);
 /// The parameter that lets a request name a handler that has never run.
 pub(crate) const ALLOW_UNKNOWN: &str = "allowUnknownHandler";
 /// The parameter that stands for a key which is too long for an address. It has the id of an event with that key.

@@ -31,7 +31,7 @@ struct Job {
 /// How often the test reads the journal.
 const LOOK: Duration = Duration::from_millis(10);
 /// The timeout for every wait in these tests.
-const PATIENCE: Duration = Duration::from_secs(45);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(45);
 /// Far longer than a test waits, so only the detection of a dead worker can end its session in time.
 const LEASE: Duration = Duration::from_secs(600);
 /// The number of handler calls that a worker runs concurrently.
@@ -260,9 +260,9 @@ impl Stage {
             if reached(&lines) {
                 return Ok(());
             }
-            if began.elapsed() > PATIENCE {
+            if began.elapsed() > WAIT_TIMEOUT {
                 return Err(format!(
-                    "it did not happen in {PATIENCE:?}; the journal ends with {:#?}",
+                    "it did not happen in {WAIT_TIMEOUT:?}; the journal ends with {:#?}",
                     lines.last()
                 )
                 .into());

@@ -18,7 +18,7 @@ const NOTE: &str = "a hundred and sixty bytes of payload, as the other sides of 
 /// The events that one call publishes.
 const BATCH: usize = 1_000;
 /// How long a bus may take for everything before the benchmark gives up.
-const PATIENCE: Duration = Duration::from_secs(120);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(120);
 
 #[derive(Event, Serialize, Deserialize)]
 #[event("bench.noop.v1")]
@@ -104,7 +104,7 @@ impl Drain {
 
     async fn run(&self, bus: &RelayBus<PostgresStore>, done: &Done) -> Result<(), BoxError> {
         bus.start().await?;
-        tokio::time::timeout(PATIENCE, done.all.notified())
+        tokio::time::timeout(WAIT_TIMEOUT, done.all.notified())
             .await
             .map_err(|_| format!("the backlog was not drained in time: {self:?}"))?;
         // It returns when all completions are written.

@@ -7,7 +7,7 @@ mod actions;
 mod arguments;
 mod output;
 mod progress;
-mod questions;
+mod queries;
 mod recurring;
 mod save;
 mod scans;
@@ -53,10 +53,10 @@ async fn carry_out(command: Command, options: &Options) -> Result<Outcome, Failu
     let out = &Output::new(options.json);
     let open = async || store::admin(options).await;
     match command {
-        Command::Question(question) => return questions::ask(&open().await?, question, out).await,
+        Command::Question(question) => return queries::ask(&open().await?, question, out).await,
         Command::Action(command) => return actions::run(&open().await?, command, out).await,
         Command::Dead { command, listing } => match command {
-            None => questions::dead(&open().await?, listing, out).await?,
+            None => queries::dead(&open().await?, listing, out).await?,
             Some(_)
                 if listing.handler.is_some()
                     || listing.limit.is_some()
@@ -64,9 +64,7 @@ async fn carry_out(command: Command, options: &Options) -> Result<Outcome, Failu
             {
                 return Err(MISPLACED_SELECTION.into());
             }
-            Some(DeadCommand::List(listing)) => {
-                questions::dead(&open().await?, listing, out).await?
-            }
+            Some(DeadCommand::List(listing)) => queries::dead(&open().await?, listing, out).await?,
             Some(DeadCommand::Save {
                 selection,
                 unhidden,
@@ -102,7 +100,7 @@ async fn carry_out(command: Command, options: &Options) -> Result<Outcome, Failu
             before,
             limit,
         } => match command {
-            None => questions::actions(&open().await?, before, limit, out).await?,
+            None => queries::actions(&open().await?, before, limit, out).await?,
             Some(command) => return actions::on_begun(&open().await?, &command, out).await,
         },
         Command::Top { read_only } => top::run(store::capped(open().await?, read_only)).await?,

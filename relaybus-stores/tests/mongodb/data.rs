@@ -210,6 +210,6 @@ async fn events_are_timestamped_by_the_servers_clock_and_not_the_publishers() {
         .await
         .unwrap()
         .deliveries;
-    assert!(listed[0].due_at <= now && now.since(listed[0].due_at) < PATIENCE);
+    assert!(listed[0].due_at <= now && now.since(listed[0].due_at) < WAIT_TIMEOUT);
     assert_eq!(listed[1].due_at.since(listed[0].due_at).as_secs(), 3_600);
 }

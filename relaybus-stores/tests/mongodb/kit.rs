@@ -22,7 +22,7 @@ pub use relaybus_testing::store_suite::kit::{
 use crate::proxy::Proxy;
 
 /// The timeout for anything that a test waits for.
-pub const PATIENCE: Duration = Duration::from_secs(50);
+pub const WAIT_TIMEOUT: Duration = Duration::from_secs(50);
 
 pub fn url() -> &'static str {
     static URL: LazyLock<&str> = LazyLock::new(|| {
@@ -190,7 +190,7 @@ pub async fn profiled<T>(db: &Database, work: impl Future<Output = T>) -> (T, i3
 }
 
 pub async fn until(what: &str, is_so: impl AsyncFnMut() -> bool) {
-    Wait::at_most(PATIENCE).until(what, is_so).await;
+    Wait::at_most(WAIT_TIMEOUT).until(what, is_so).await;
 }
 
 /// Retries a call until it succeeds. Every error must be transient.

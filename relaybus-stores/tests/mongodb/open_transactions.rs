@@ -112,7 +112,7 @@ async fn a_worker() {
         })
     };
     let (work, store) = (Work::ALL[number.parse::<usize>().unwrap()], Arc::new(store));
-    tokio::time::timeout(PATIENCE, work.run(&store, doom))
+    tokio::time::timeout(WAIT_TIMEOUT, work.run(&store, doom))
         .await
         .unwrap();
 }

@@ -116,7 +116,7 @@ async fn an_index_is_built_while_a_replica_set_member_is_down() {
         .connect(&place.url)
         .await
         .unwrap();
-    tokio::time::timeout(PATIENCE, store.complete_setup())
+    tokio::time::timeout(WAIT_TIMEOUT, store.complete_setup())
         .await
         .unwrap()
         .unwrap();
@@ -195,7 +195,7 @@ async fn a_store_with_only_one_connection_falls_back_to_polling() {
     bus.start().await.unwrap();
     // If a change stream occupied the only connection, each command would wait for ten seconds.
     for count in 1..=10 {
-        tokio::time::timeout(PATIENCE, bus.publish_detached(Asked))
+        tokio::time::timeout(WAIT_TIMEOUT, bus.publish_detached(Asked))
             .await
             .unwrap()
             .unwrap();

@@ -194,7 +194,7 @@ async fn startup_does_not_wait_for_purge_and_admin_indexes_to_be_built() {
             .retention(relaybus::bus::RetentionOptions::default().keep_completed())
             .build()
             .unwrap();
-        tokio::time::timeout(PATIENCE, bus.start())
+        tokio::time::timeout(WAIT_TIMEOUT, bus.start())
             .await
             .unwrap()
             .unwrap();

@@ -54,7 +54,7 @@ async fn bus(store: &MongoStore, budget: Duration) -> RelayBus<MongoStore> {
 async fn publishing_on_a_driver_session_requires_an_open_transaction() {
     let place = Place::new();
     let store = place.store().await;
-    let bus = bus(&store, PATIENCE).await;
+    let bus = bus(&store, WAIT_TIMEOUT).await;
     let mut session = store.client().start_session().await.unwrap();
     for (commits, stored) in [(false, 0), (true, 1), (false, 1)] {
         let refused = bus.publish(&mut session, Paid {}).await.unwrap_err();
@@ -116,9 +116,9 @@ async fn contention_for_a_key_within_one_process_costs_no_extra_commands() {
     let place = Place::new();
     let (store, proxy) = place.proxied().await;
     let (here, there) = (
-        bus(&store, PATIENCE).await,
+        bus(&store, WAIT_TIMEOUT).await,
         unsubscribed((*place.store().await).clone())
-            .transaction_timeout(PATIENCE)
+            .transaction_timeout(WAIT_TIMEOUT)
             .build()
             .unwrap(),
     );
@@ -143,7 +143,7 @@ async fn contention_for_a_key_within_one_process_costs_no_extra_commands() {
 async fn a_conflict_after_the_applications_writes_retries_the_whole_transaction() {
     let place = Place::new();
     let store = place.store().await;
-    let bus = bus(&store, PATIENCE).await;
+    let bus = bus(&store, WAIT_TIMEOUT).await;
     let (orders, publisher) = (collection(&store, "orders"), bus.clone());
     let work = async move |tx: &mut MongoTransaction| -> Result<(), BoxError> {
         orders.insert_one(doc! {}).session(&mut *tx).await?;
@@ -183,7 +183,7 @@ async fn a_conflict_after_the_applications_writes_retries_the_whole_transaction(
 async fn a_transaction_on_a_hot_key_waits_in_line_and_runs_at_most_twice() {
     let place = Place::new();
     let store = place.store().await;
-    let bus = bus(&store, PATIENCE).await;
+    let bus = bus(&store, WAIT_TIMEOUT).await;
     let (orders, publisher) = (collection(&store, "orders"), bus.clone());
     let work = async move |tx: &mut MongoTransaction| -> Result<(), BoxError> {
         orders.insert_one(doc! {}).session(&mut *tx).await?;
@@ -231,7 +231,7 @@ async fn after_a_commit_timeout_the_store_determines_the_outcome() {
     let place = Place::new();
     let (store, proxy) = place.proxied().await;
     let mut options = TransactionOptions::default();
-    options.budget = Some(PATIENCE);
+    options.budget = Some(WAIT_TIMEOUT);
     for is_aborted in [false, true] {
         let mut tx = store.begin(&options).await.unwrap();
         append_in(&*store, &mut tx, fresh(1), at(0)).await;
@@ -263,7 +263,7 @@ async fn a_write_conflict_or_lost_connection_does_not_count_as_a_failed_attempt(
         let is_handler = command.get_str("update").is_ok_and(|name| name == "books");
         (is_handler && counted.fetch_add(1, Ordering::SeqCst) < 3).then_some(Fault::LostAnswer)
     });
-    let bus = bus(&store, PATIENCE).await;
+    let bus = bus(&store, WAIT_TIMEOUT).await;
     // A lost connection makes the driver clear its connection pool, which fails other calls on that
     // client. The test therefore reads through a client that gets no faults.
     let observer = place.store().await;
@@ -290,7 +290,7 @@ async fn a_write_conflict_or_lost_connection_does_not_count_as_a_failed_attempt(
 #[tokio::test]
 async fn a_detached_publish_does_not_wait_for_the_transaction_around_it() {
     let place = Place::new();
-    let bus = bus(&*place.store().await, PATIENCE).await;
+    let bus = bus(&*place.store().await, WAIT_TIMEOUT).await;
     bus.transaction(async |tx| -> Result<()> {
         bus.publish(tx, Paid {}).key("k").id("another").await?;
         // relaybus-lint: allow(publish_detached): the test checks which calls are rejected

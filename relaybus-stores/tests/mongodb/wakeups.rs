@@ -26,7 +26,7 @@ pub async fn watch(store: &MongoStore) -> (Option<WatchGuard>, UnboundedReceiver
 }
 
 pub async fn next(woken: &mut UnboundedReceiver<()>) {
-    tokio::time::timeout(PATIENCE, woken.recv())
+    tokio::time::timeout(WAIT_TIMEOUT, woken.recv())
         .await
         .expect("a wake-up");
 }

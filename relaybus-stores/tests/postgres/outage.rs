@@ -22,7 +22,7 @@ use relaybus_servers::cluster::{self, Cluster, Keeper};
 pub const LEASE: Duration = Duration::from_secs(3);
 pub const POLL: Duration = Duration::from_millis(200);
 /// The timeout for recovery from an outage. It covers a lease, the takeover margin, a poll and a slow machine.
-const PATIENCE: Duration = Duration::from_secs(30);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(30);
 const KEYS: u64 = 8;
 
 const SETTINGS: &str = "fsync = off\nfull_page_writes = off\nshared_buffers = 32MB\nmax_connections = 60\n\
@@ -306,7 +306,7 @@ impl Life {
     pub async fn warm_up(&self) {
         let began = Instant::now();
         while self.seen.noted.load(Ordering::Relaxed) < 50 {
-            assert!(began.elapsed() < PATIENCE, "nothing is delivered");
+            assert!(began.elapsed() < WAIT_TIMEOUT, "nothing is delivered");
             // sleep: handlers run in tasks of the dispatcher.
             tokio::time::sleep(Duration::from_millis(10)).await;
         }
@@ -334,14 +334,14 @@ impl Life {
             if left == 0 {
                 break;
             }
-            if began.elapsed() > PATIENCE {
+            if began.elapsed() > WAIT_TIMEOUT {
                 let rows =
                     "SELECT to_jsonb(d)::text FROM relaybus_deliveries d ORDER BY id LIMIT 5";
                 let rows: Vec<String> = sqlx::query_scalar(rows)
                     .fetch_all(&mut connection)
                     .await
                     .unwrap();
-                panic!("{left} deliveries are left {PATIENCE:?} after the outage: {rows:#?}");
+                panic!("{left} deliveries are left {WAIT_TIMEOUT:?} after the outage: {rows:#?}");
             }
             // sleep: polls the database while the deliveries are handled in the background.
             tokio::time::sleep(Duration::from_millis(50)).await;

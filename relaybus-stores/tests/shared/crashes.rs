@@ -21,7 +21,7 @@ const JOURNAL: &str = "RELAYBUS_TEST_CRASH_JOURNAL";
 /// Long enough for a worker to renew its lease in time on a busy machine.
 const LEASE: Duration = Duration::from_secs(3);
 /// The timeout of one test.
-const PATIENCE: Duration = Duration::from_secs(100);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(100);
 /// The number of healthy events.
 const INNOCENT: usize = 9;
 
@@ -130,7 +130,7 @@ pub(crate) async fn run<S: EventStore>(
             break;
         }
         assert!(
-            began.elapsed() < PATIENCE,
+            began.elapsed() < WAIT_TIMEOUT,
             "not settled in time: {counts:?}"
         );
         if worker.has_exited() {

@@ -129,7 +129,7 @@ pub async fn a_durable_store_survives_its_instance<F: StoreFactory>(f: &F) {
 /// `reports_commits` capability must call the callback whenever an event is committed, and must drop the callback when
 /// the guard is dropped. With any store, polling must also find all events.
 pub async fn a_watch_reports_commits<F: StoreFactory>(f: &F) {
-    const PATIENCE: Duration = Duration::from_secs(20);
+    const WAIT_TIMEOUT: Duration = Duration::from_secs(20);
     let mut rig = Rig::open(f).await;
     let other = rig.another().await;
     let signal = Arc::new(Notify::new());
@@ -156,7 +156,7 @@ pub async fn a_watch_reports_commits<F: StoreFactory>(f: &F) {
             }
         }
         if reports {
-            let woken = tokio::time::timeout(PATIENCE, signal.notified()).await;
+            let woken = tokio::time::timeout(WAIT_TIMEOUT, signal.notified()).await;
             assert!(woken.is_ok(), "no wake-up for way {way}");
         }
     }
@@ -164,7 +164,7 @@ pub async fn a_watch_reports_commits<F: StoreFactory>(f: &F) {
     let started = tokio::time::Instant::now();
     while kept.upgrade().is_some() {
         assert!(
-            started.elapsed() < PATIENCE,
+            started.elapsed() < WAIT_TIMEOUT,
             "the watch goes on without its guard"
         );
         tokio::task::yield_now().await;

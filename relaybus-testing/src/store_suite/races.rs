@@ -14,7 +14,7 @@ use super::StoreFactory;
 use super::kit::{Draft, LOOKS, Rig, Worker, again, append, append_in, at, begin, event, ids};
 
 /// How long racing workers may go without finishing anything.
-const PATIENCE: Duration = Duration::from_secs(60);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// What runs where: fails when a key runs twice at once, or out of order, or when an event
 /// is handled twice.
@@ -158,7 +158,7 @@ async fn race<S: EventStore>(
             (seen, waited) = (done, tokio::time::Instant::now());
         }
         assert!(
-            waited.elapsed() < PATIENCE,
+            waited.elapsed() < WAIT_TIMEOUT,
             "worker {number} waits for {} deliveries",
             total - done
         );
@@ -317,7 +317,7 @@ pub async fn restless_workers_lose_nothing<F: StoreFactory>(f: &F) {
             let mut first: usize = number;
             while seen < EVENTS {
                 assert!(
-                    started.elapsed() < PATIENCE,
+                    started.elapsed() < WAIT_TIMEOUT,
                     "worker {number} waits for the end"
                 );
                 let mut worker = Worker::open(&store, &["h"], at(1)).await;

@@ -12,7 +12,7 @@ const CROWD: usize = 400;
 
 /// Turns in which a store must have looked past the crowd: it may do so in pieces of
 /// the claim's limit.
-const PATIENCE: usize = CROWD / 5 + 2 * LOOKS;
+const MAX_TURNS: usize = CROWD / 5 + 2 * LOOKS;
 
 /// Checks that a long queue behind a delivery that is waiting for a retry does not starve deliveries with other
 /// ordering keys.
@@ -31,7 +31,7 @@ pub async fn followers_of_a_blocked_head_hide_nothing<F: StoreFactory>(f: &F) {
     );
     rig.append([event("x"), event("y").key("l")], at(2)).await;
     let mut found = Vec::new();
-    for _ in 0..PATIENCE {
+    for _ in 0..MAX_TURNS {
         let turn = worker.turn(&[], 5, 1, at(3)).await.expect("a turn");
         found.extend(turn.runs.into_iter().flat_map(|run| run.deliveries));
     }
@@ -50,7 +50,7 @@ pub async fn followers_of_a_running_head_hide_nothing<F: StoreFactory>(f: &F) {
     rig.append([event("x"), event("y").key("l")], at(0)).await;
     let mut worker = rig.worker(&["h"], at(1)).await;
     let mut found = Vec::new();
-    for _ in 0..PATIENCE {
+    for _ in 0..MAX_TURNS {
         let turn = worker.turn(&[], 5, 1, at(3)).await.expect("a turn");
         found.extend(turn.runs.into_iter().flat_map(|run| run.deliveries));
     }
@@ -69,7 +69,7 @@ pub async fn a_handler_without_slots_hides_nothing<F: StoreFactory>(f: &F) {
     rig.append([event("x").to(&["free"])], at(1)).await;
     let mut worker = rig.worker(&["full", "free"], at(2)).await.slots("full", 0);
     let mut found = Vec::new();
-    for _ in 0..PATIENCE {
+    for _ in 0..MAX_TURNS {
         let turn = worker.turn(&[], 5, 1, at(3)).await.expect("a turn");
         found.extend(turn.runs.into_iter().flat_map(|run| run.deliveries));
     }

@@ -15,7 +15,7 @@ use super::options::KafkaOptions;
 use super::producer::Producer;
 use super::topic::Topic;
 use super::unconfirmed_sends::Load;
-use crate::shared::background::{lock, pause, spawn, within};
+use crate::shared::background::{lock, sleep, spawn, within};
 use crate::shared::wire::Wire;
 
 /// The minimum time between two probes of the cluster.
@@ -110,7 +110,7 @@ impl Connection {
                 self.health.unreachable();
                 self.health.doubt.notify_one();
             }
-            pause(PROBE_INTERVAL).await;
+            sleep(PROBE_INTERVAL).await;
             while within(RECHECK_INTERVAL, self.health.doubt.notified())
                 .await
                 .is_none()

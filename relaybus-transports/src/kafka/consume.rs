@@ -46,7 +46,7 @@ use super::permissions::{self, Access};
 use super::rebalance::{InHand, Member, Partition, Stall, Status};
 use super::size::check_size;
 use super::topic_ids::{self, TopicIds};
-use crate::shared::background::{lock, pause, spawn, within};
+use crate::shared::background::{lock, sleep, spawn, within};
 use crate::shared::backoff::Backoff;
 use crate::shared::batch::Batch;
 use crate::shared::gather::gather;
@@ -194,7 +194,7 @@ impl Subscription {
             topics.retain(|topic| !self.status.borrow().access.forbids(topic));
             match on_a_thread(move || offsets::ends(&consumer, &topics)).await {
                 Ok(Ok(ends)) => *lock(&self.ends) = Some(ends),
-                _ => pause(RETRY_INTERVAL).await,
+                _ => sleep(RETRY_INTERVAL).await,
             }
         }
         Ok(())
@@ -235,7 +235,7 @@ impl Subscription {
             }
             Err(_) => {}
         }
-        pause(RETRY_INTERVAL).await;
+        sleep(RETRY_INTERVAL).await;
         false
     }
 
@@ -251,7 +251,7 @@ impl Subscription {
             if error != RECREATED {
                 tracing::error!(transport = options.name, error = %Escaped(&error), ?wait, "the Kafka consumer failed and will be replaced with a new one");
             }
-            self.stop.run_until_cancelled(pause(wait)).await?;
+            self.stop.run_until_cancelled(sleep(wait)).await?;
             let replace = || async {
                 let consumer: Consumer = self.create(ids.for_successor())?;
                 self.join(&consumer).map(|()| consumer)
@@ -296,7 +296,7 @@ impl Subscription {
                 Some(()) = paused.next() => Vec::new(),
                 polled = gather(&mut noted, options.batch_size, bytes_of) => polled,
                 _ = changes.wait_for(|status| status.is_seeking || self.owes_ends(status)), if is_sought => Vec::new(),
-                () = pause(if is_sought { MARK_INTERVAL } else { RETRY_INTERVAL }) => Vec::new(),
+                () = sleep(if is_sought { MARK_INTERVAL } else { RETRY_INTERVAL }) => Vec::new(),
             };
             let (mut records, failure) = up_to_a_failure(polled);
             records.retain(|record| {
@@ -411,7 +411,7 @@ impl Subscription {
                 }
             }
             self.stop
-                .run_until_cancelled(pause(backoff.next_wait()))
+                .run_until_cancelled(sleep(backoff.next_wait()))
                 .await?;
         }
     }

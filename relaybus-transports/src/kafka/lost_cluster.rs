@@ -14,7 +14,7 @@ use rdkafka::error::{KafkaError, RDKafkaErrorCode as Code};
 use super::close::{Client, on_a_thread};
 use super::producer::ANSWER_TIME;
 use super::rebalance::Member;
-use crate::shared::background::pause;
+use crate::shared::background::sleep;
 
 const PROBE_INTERVAL: Duration = Duration::from_secs(5);
 /// The error of a client that has no broker connection. A slow broker causes a timeout instead.
@@ -27,7 +27,7 @@ pub(super) async fn until_lost(
     topic: Option<&String>,
 ) -> KafkaError {
     loop {
-        pause(PROBE_INTERVAL).await;
+        sleep(PROBE_INTERVAL).await;
         let (consumer, config, topic) = (consumer.clone(), config.clone(), topic.cloned());
         let is_lost = on_a_thread(move || {
             let topic = topic.as_deref();

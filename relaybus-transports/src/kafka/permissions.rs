@@ -17,7 +17,7 @@ use super::close::on_a_thread;
 use super::producer::ANSWER_TIME;
 use super::rebalance::Status;
 use super::settings::has_new_protocol;
-use crate::shared::background::pause;
+use crate::shared::background::sleep;
 
 /// The time between two checks while there is a problem.
 const RECHECK_INTERVAL: Duration = Duration::from_secs(3);
@@ -109,7 +109,7 @@ pub(super) async fn watch(
             }
         }
         status.send_modify(|status| status.record_access(checked));
-        pause(RECHECK_INTERVAL).await;
+        sleep(RECHECK_INTERVAL).await;
     }
 }
 

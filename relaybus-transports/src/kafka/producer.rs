@@ -13,7 +13,7 @@ use super::close::{Client, Life, on_a_thread};
 use super::error::unusable;
 use super::health::Health;
 use super::message::Record;
-use crate::shared::background::pause;
+use crate::shared::background::sleep;
 
 /// How often a blocked send checks the full producer queue for space.
 const ROOM_INTERVAL: Duration = Duration::from_millis(5);
@@ -62,7 +62,7 @@ impl Producer {
         let mut first_in_line = None;
         loop {
             match self.offer(record()) {
-                Err(Code::QueueFull) if first_in_line.is_some() => pause(ROOM_INTERVAL).await,
+                Err(Code::QueueFull) if first_in_line.is_some() => sleep(ROOM_INTERVAL).await,
                 Err(Code::QueueFull) => first_in_line = Some(self.line.lock().await),
                 other => return other,
             }

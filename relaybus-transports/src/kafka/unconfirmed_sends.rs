@@ -23,7 +23,7 @@ use relaybus::clock::{Clock, SystemClock, Timestamp};
 use relaybus::event::EventId;
 
 use super::producer::answer_of;
-use crate::shared::background::{lock, pause};
+use crate::shared::background::{lock, sleep};
 
 /// How long a delivery report is kept for a retry, which may run on another worker instead. This is twice a route's
 /// default maximum backoff.
@@ -110,7 +110,7 @@ impl Pending {
         }
         let _first_in_line = self.line.lock().await;
         while is_full() {
-            pause(ROOM_INTERVAL).await;
+            sleep(ROOM_INTERVAL).await;
             lock(&self.table).count();
         }
     }

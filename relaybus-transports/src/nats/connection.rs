@@ -21,7 +21,7 @@ use super::error::{closed, unavailable, unencodable};
 use super::options::NatsOptions;
 use super::servers::Servers;
 use super::stream_checks::NextChecks;
-use crate::shared::background::{lock, pause, spawn, within};
+use crate::shared::background::{lock, sleep, spawn, within};
 use crate::shared::backoff::Backoff;
 use crate::shared::wire::Wire;
 
@@ -86,7 +86,7 @@ impl Connection {
         let (mut backoff, mut connected) = (CONNECT_RETRIES, Err(first));
         while let Err(error) = connected {
             *lock(&self.last_error) = Some(error.to_string());
-            pause(backoff.next_wait()).await;
+            sleep(backoff.next_wait()).await;
             connected = self.connect().await;
         }
         *lock(&self.last_error) = None;

@@ -13,7 +13,7 @@ use super::error::{INVALID_MESSAGE, unavailable};
 use super::message::write_headers;
 use super::reader::{Delivery, POLL_INTERVAL, Reader};
 use super::subject;
-use crate::shared::background::{now, pause};
+use crate::shared::background::{now, sleep};
 use crate::shared::backoff::Backoff;
 use crate::shared::batch::Batch;
 use crate::shared::invalid::Invalid;
@@ -63,7 +63,7 @@ impl Reader {
         let mut backoff = RETRIES;
         while let Err(error) = self.store_once(&batch, &messages).await {
             self.report(Some(&error));
-            let wait = pause(backoff.next_wait());
+            let wait = sleep(backoff.next_wait());
             connection
                 .closing
                 .run_until_cancelled(wait)

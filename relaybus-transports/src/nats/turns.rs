@@ -9,7 +9,7 @@ use super::consumer::{Consumer, Progress, State};
 use super::position::Position;
 use super::reader::{POLL_INTERVAL, Reader};
 use super::stream_checks::Routing;
-use crate::shared::background::{now, pause};
+use crate::shared::background::{now, sleep};
 use crate::shared::backoff::Backoff;
 
 /// How long messages stay unacknowledged before a standby stores them. A shorter delay makes the standbys repeat the
@@ -51,7 +51,7 @@ impl Reader {
             if turn.is_err() || !role.is_active && !closing.is_cancelled() {
                 self.position.is_verified = false;
                 let wait = Backoff::new(POLL_INTERVAL, POLL_INTERVAL).next_wait();
-                closing.run_until_cancelled(pause(wait)).await;
+                closing.run_until_cancelled(sleep(wait)).await;
             }
         }
         self.record_at_close().await;

@@ -22,7 +22,7 @@ use lapin::{AsyncTcpStream, Channel, Connection, ConnectionProperties, ErrorKind
 use relaybus::{BoxError, Error, Result};
 
 use super::error::{ACCESS_REFUSED, NOT_ALLOWED, cannot, reply_code, unavailable};
-use crate::shared::background::{lock, pause, within};
+use crate::shared::background::{lock, sleep, within};
 
 /// Seconds between heartbeats unless the URL says otherwise. A silent broker is noticed after two.
 const HEARTBEAT: u16 = 30;
@@ -256,7 +256,7 @@ impl Link {
         for _ in 0..100 {
             match self.connection.create_channel().await {
                 Err(error) if matches!(error.kind(), ErrorKind::ChannelsLimitReached) => {
-                    pause(Duration::from_millis(10)).await
+                    sleep(Duration::from_millis(10)).await
                 }
                 created => return created,
             }
@@ -288,7 +288,7 @@ impl Link {
         while self.is_up() {
             let event = tokio::select! {
                 Some(event) = events.next() => event,
-                () = pause(LOOK_EVERY) => continue,
+                () = sleep(LOOK_EVERY) => continue,
             };
             match event {
                 Event::ConnectionBlocked(reason) => {
@@ -343,7 +343,7 @@ impl Link {
     /// Resolves when the connection is unblocked or closed.
     pub(super) async fn unblocked(&self) {
         while self.is_blocked() && self.is_up() {
-            pause(LOOK_EVERY).await;
+            sleep(LOOK_EVERY).await;
         }
     }
 
@@ -353,7 +353,7 @@ impl Link {
             let _ = self.connection.close(REPLY_SUCCESS, "OK".into()).await;
             // Wait until lapin stops reading, or it would log the socket's shutdown as an error.
             while self.connection.status().closing() {
-                pause(Duration::from_millis(1)).await;
+                sleep(Duration::from_millis(1)).await;
             }
         };
         if !self.is_blocked() {

@@ -23,7 +23,7 @@ use super::reconnect::{Duty, Keeper};
 use super::settle::Settler;
 use super::status::Part;
 use super::successor::Stage;
-use crate::shared::background::pause;
+use crate::shared::background::sleep;
 
 const STANDBY: &str = "this member is on standby until the group's old queue has no consumer";
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
@@ -66,7 +66,7 @@ impl OldQueue {
                 }
             }
             status.report(Part::Move, None);
-            stopping.run_until_cancelled(pause(CHECK_INTERVAL)).await;
+            stopping.run_until_cancelled(sleep(CHECK_INTERVAL)).await;
         }
         Ok(())
     }
@@ -81,7 +81,7 @@ impl OldQueue {
         if !is_moved {
             // Messages that were routed before the bind must reach the old queue before it is counted. The broker also
             // needs about a second until a new queue survives a crash.
-            pause(CHECK_INTERVAL).await;
+            sleep(CHECK_INTERVAL).await;
         }
         topology.unbind_old_queue(&channel).await
     }

@@ -22,7 +22,7 @@ use super::options::RabbitMqOptions;
 use super::queue::name;
 use super::reconnect::Duty;
 use super::writer::{Address, Answer, Request, Writer};
-use crate::shared::background::{lock, pause, spawn};
+use crate::shared::background::{lock, sleep, spawn};
 
 /// The number of messages that a writer can queue. Further sends wait for space.
 const MAX_WAITING: usize = 1024;
@@ -70,7 +70,7 @@ impl Publishing {
         while let Err(error) = self.for_events() {
             let wait: Duration = backoff.next_wait();
             tracing::warn!(transport = self.options.name, error = %Escaped(&error), ?wait, "cannot send events to RabbitMQ: retrying");
-            pause(wait).await;
+            sleep(wait).await;
             let _reserved = publisher.channels.reserve().await;
             let found = self.exchange.ensure(&publisher.link).await;
             *lock(&self.missing_exchange) = found.err().map(|error| error.to_string());

@@ -14,7 +14,7 @@ use super::connection::Link;
 use super::error::unavailable;
 use super::options::RabbitMqOptions;
 use super::renewal::renew_tokens;
-use crate::shared::background::{pause, within};
+use crate::shared::background::{sleep, within};
 
 /// The role of a connection: publishing, consuming, or emptying an old queue.
 pub(super) trait Duty: Send + Sync + 'static {
@@ -85,7 +85,7 @@ impl<D: Duty> Keeper<D> {
                     }
                     opened => return opened,
                 }
-                pause(backoff.next_wait().min(limit / 16)).await;
+                sleep(backoff.next_wait().min(limit / 16)).await;
             }
         };
         within(limit, attempts).await.unwrap_or(Err(last))
@@ -121,7 +121,7 @@ impl<D: Duty> Keeper<D> {
             }
             let wait = backoff.next_wait().min(self.duty.max_wait());
             tracing::warn!(transport, role, error = %Escaped(&error), ?wait, "not connected to RabbitMQ: retrying");
-            stopping.run_until_cancelled(pause(wait)).await;
+            stopping.run_until_cancelled(sleep(wait)).await;
         }
     }
 

@@ -13,13 +13,13 @@ use relaybus::clock::{Clock, SystemClock, Timestamp};
 use super::connection::{Link, Url};
 use super::error::unavailable;
 use super::options::RabbitMqOptions;
-use crate::shared::background::{pause, within};
+use crate::shared::background::{sleep, within};
 
 /// Renews each token at 80% of its remaining lifetime. Returns only if the connection must be replaced.
 pub(super) async fn renew_tokens(options: &RabbitMqOptions, link: &Link) -> Result<()> {
     while let (Url::Asked(_), Some(expiry)) = (&options.endpoint.url, expiry_of(&link.password())) {
         let min_wait: Duration = options.reconnect_backoff.next;
-        pause((time_until(expiry) / 5 * 4).max(min_wait)).await;
+        sleep((time_until(expiry) / 5 * 4).max(min_wait)).await;
         let token: String = next_token(options, link, expiry).await?;
         within(options.startup_timeout, link.update_token(token))
             .await
@@ -49,7 +49,7 @@ async fn next_token(options: &RabbitMqOptions, link: &Link, expiry: Timestamp) -
         if !left.is_zero() {
             wait = wait.min((left / 2).max(options.reconnect_backoff.next));
         }
-        pause(wait).await;
+        sleep(wait).await;
     }
 }
 

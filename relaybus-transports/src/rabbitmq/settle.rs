@@ -30,7 +30,7 @@ use super::send::outcome;
 use super::status::{Part, Status};
 use super::topology::Topology;
 use super::writer::{Address, Answer};
-use crate::shared::background::{pause, within};
+use crate::shared::background::{sleep, within};
 use crate::shared::batch::Batch;
 use crate::shared::invalid::Invalid;
 use crate::shared::wire::Wire;
@@ -98,7 +98,7 @@ impl Settler {
     async fn wait(&self, channel: &Channel, delay: Duration) -> lapin::Result<()> {
         let ended = async {
             while channel.status().connected() {
-                pause(CHECK_INTERVAL).await;
+                sleep(CHECK_INTERVAL).await;
             }
         };
         let cut_short = within(delay, self.stopping.run_until_cancelled(ended)).await;

@@ -15,7 +15,7 @@ use relaybus_testing::transport_suite::kit::{Listener, send_all, within};
 use relaybus_transports::kafka::{KafkaTransport, OnInvalid};
 use relaybus_transports::rabbitmq::RabbitMqTransport;
 
-pub(crate) const PATIENCE: Duration = Duration::from_secs(90);
+pub(crate) const WAIT_TIMEOUT: Duration = Duration::from_secs(90);
 const MOMENT: Duration = Duration::from_millis(50);
 
 pub(crate) struct Place {
@@ -40,7 +40,7 @@ impl Place {
             .await
             .unwrap();
         assert!(
-            within(PATIENCE, || admin
+            within(WAIT_TIMEOUT, || admin
                 .inner()
                 .fetch_watermarks(&place.name, 0, MOMENT * 10)
                 .is_ok())
@@ -130,7 +130,7 @@ impl Place {
     }
 
     pub(crate) async fn listen(&self, codec: impl Codec) -> (Box<dyn Transport>, Listener) {
-        let (transport, heard) = (self.transport(codec), Listener::new(PATIENCE));
+        let (transport, heard) = (self.transport(codec), Listener::new(WAIT_TIMEOUT));
         let inbox = Inbox::new(Arc::new(heard.clone()), transport.name());
         transport.connect().await.unwrap();
         transport
@@ -149,7 +149,7 @@ impl Place {
     ) -> (Vec<Envelope>, Vec<String>) {
         let (transport, heard) = self.listen(codec).await;
         writing.await;
-        let came = within(PATIENCE, || {
+        let came = within(WAIT_TIMEOUT, || {
             heard.ids().len() + heard.invalid().len() >= count
         })
         .await;

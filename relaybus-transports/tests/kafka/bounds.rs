@@ -40,7 +40,7 @@ async fn put_compressed(cluster: &Cluster, topic: &str, count: usize, bytes: usi
         (config.create().unwrap(), "pixel ".repeat(bytes / 6));
     for _ in 0..count {
         let record = FutureRecord::<[u8], str>::to(topic).payload(&body);
-        producer.send(record, PATIENCE).await.unwrap();
+        producer.send(record, WAIT_TIMEOUT).await.unwrap();
     }
 }
 

@@ -54,7 +54,7 @@ async fn a_consumer_can_restart_while_a_partition_is_unavailable() {
     cluster
         .put(record("offline", 0, "while stopped", "note.v1", b"1"))
         .await;
-    let (receiver, heard) = (connected(member).await, Listener::new(PATIENCE));
+    let (receiver, heard) = (connected(member).await, Listener::new(WAIT_TIMEOUT));
     subscribe(&receiver, &["offline", &new], heard.clone())
         .await
         .unwrap();

@@ -10,7 +10,7 @@ use relaybus_servers::Kafka;
 use relaybus_testing::transport_suite::TransportFactory;
 use relaybus_transports::kafka::KafkaTransport;
 
-use crate::kit::{Cluster, PATIENCE, unique};
+use crate::kit::{Cluster, WAIT_TIMEOUT, unique};
 
 relaybus_testing::transport_contract! {
     mod kafka;
@@ -72,6 +72,6 @@ impl TransportFactory for Factory {
     }
 
     fn patience(&self) -> Duration {
-        PATIENCE / 2
+        WAIT_TIMEOUT / 2
     }
 }

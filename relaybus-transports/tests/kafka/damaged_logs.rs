@@ -59,7 +59,10 @@ async fn a_damaged_batch_blocks_only_its_partition(kafka: &Kafka) {
         .unwrap();
     for id in ["damaged", "behind"] {
         zipping
-            .send(record(&topic, 0, id, "note.v1", body.as_bytes()), PATIENCE)
+            .send(
+                record(&topic, 0, id, "note.v1", body.as_bytes()),
+                WAIT_TIMEOUT,
+            )
             .await
             .unwrap();
     }

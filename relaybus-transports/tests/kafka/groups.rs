@@ -46,7 +46,7 @@ async fn come_and_go(
 ) -> usize {
     let cluster = Cluster::shared();
     let topic = cluster.topic(6, &[]).await;
-    let heard = Listener::new(PATIENCE);
+    let heard = Listener::new(WAIT_TIMEOUT);
     let mut counts = Vec::new();
     let sender = connected(cluster.options()).await;
     let load = Load::start(&sender, &topic);
@@ -198,7 +198,11 @@ async fn a_consumer_that_was_fenced_is_replaced() {
         .member(&topic)
         .consumer_set("group.instance.id", "the-one");
     let (first, heard) = listening(options.clone(), &topic).await;
-    let (usurper, _) = listening(options.restart_backoff(PATIENCE * 2, PATIENCE * 2), &topic).await;
+    let (usurper, _) = listening(
+        options.restart_backoff(WAIT_TIMEOUT * 2, WAIT_TIMEOUT * 2),
+        &topic,
+    )
+    .await;
     until("the first has its place again", || {
         !usurper.is_consuming() && first.is_consuming()
     })

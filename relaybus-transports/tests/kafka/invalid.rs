@@ -129,7 +129,7 @@ async fn a_record_that_cannot_be_dead_lettered_blocks_only_its_partition() {
     cluster.put(FutureRecord::to(&stuck).payload(b"junk")).await;
     let runs = runs(2, 0..30);
     route(&both, &stuck, &runs[..1]).await;
-    let heard = Listener::new(PATIENCE);
+    let heard = Listener::new(WAIT_TIMEOUT);
     subscribe(&both, &[&stuck, &flowing], heard.clone())
         .await
         .unwrap();
@@ -224,7 +224,7 @@ async fn a_callback_for_invalid_records_does_not_deadlock_with_the_inbox() {
     let cluster = Cluster::shared();
     let (stuck, flowing) = (cluster.topic(1, &[]).await, cluster.topic(1, &[]).await);
     cluster.put(FutureRecord::to(&stuck).payload(b"junk")).await;
-    let (heard, signals) = (Listener::new(PATIENCE), Arc::<[Notify; 2]>::default());
+    let (heard, signals) = (Listener::new(WAIT_TIMEOUT), Arc::<[Notify; 2]>::default());
     let theirs = signals.clone();
     let callback = OnInvalid::call(move |_| {
         let signals = theirs.clone();

@@ -22,7 +22,7 @@ use relaybus_testing::transport_suite::kit::within;
 pub(crate) use relaybus_testing::transport_suite::kit::{Listener, event, send, send_all};
 use relaybus_transports::kafka::{KafkaOptions, KafkaTransport};
 
-pub(crate) const PATIENCE: Duration = Duration::from_secs(90);
+pub(crate) const WAIT_TIMEOUT: Duration = Duration::from_secs(90);
 pub(crate) const MOMENT: Duration = Duration::from_millis(20);
 
 /// The brokers at this address.
@@ -36,9 +36,9 @@ impl Cluster {
 
     pub(crate) fn options(&self) -> KafkaOptions {
         KafkaTransport::builder(&self.0)
-            .publish_timeout(PATIENCE)
-            .startup_timeout(PATIENCE)
-            .close_timeout(PATIENCE)
+            .publish_timeout(WAIT_TIMEOUT)
+            .startup_timeout(WAIT_TIMEOUT)
+            .close_timeout(WAIT_TIMEOUT)
             .store_backoff(MOMENT, MOMENT * 5)
             .consumer_set("fetch.wait.max.ms", "50")
     }
@@ -123,7 +123,7 @@ impl Cluster {
 
     pub(crate) async fn put(&self, record: FutureRecord<'_, [u8], [u8]>) {
         let producer: FutureProducer = self.client().create().unwrap();
-        producer.send(record, PATIENCE).await.unwrap();
+        producer.send(record, WAIT_TIMEOUT).await.unwrap();
     }
 
     /// Returns all records of the topic, in order within each partition.
@@ -135,7 +135,7 @@ impl Cluster {
             .set("enable.partition.eof", "true");
         let reader: StreamConsumer = config.create().unwrap();
         let count = reader
-            .fetch_metadata(Some(topic), PATIENCE)
+            .fetch_metadata(Some(topic), WAIT_TIMEOUT)
             .unwrap()
             .topics()[0]
             .partitions()
@@ -146,7 +146,10 @@ impl Cluster {
         reader.assign(&partitions).unwrap();
         let (mut records, mut ended) = (Vec::new(), BTreeSet::new());
         while ended.len() < count {
-            match tokio::time::timeout(PATIENCE, reader.recv()).await.unwrap() {
+            match tokio::time::timeout(WAIT_TIMEOUT, reader.recv())
+                .await
+                .unwrap()
+            {
                 Ok(record) => records.push(record.detach()),
                 Err(KafkaError::PartitionEOF(partition)) => drop(ended.insert(partition)),
                 Err(error) => println!("reading `{topic}`: {error}"),
@@ -168,7 +171,11 @@ impl Cluster {
         let asker: BaseConsumer = self.client().set("group.id", group).create().unwrap();
         let mut first = TopicPartitionList::new();
         first.add_partition(topic, 0);
-        asker.committed_offsets(first, PATIENCE).unwrap().elements()[0].offset()
+        asker
+            .committed_offsets(first, WAIT_TIMEOUT)
+            .unwrap()
+            .elements()[0]
+            .offset()
     }
 }
 
@@ -190,11 +197,11 @@ pub(crate) fn header(record: &OwnedMessage, name: &str) -> String {
 }
 
 pub(crate) async fn until(what: &str, is_so: impl Fn() -> bool) {
-    assert!(within(PATIENCE, is_so).await, "{what}");
+    assert!(within(WAIT_TIMEOUT, is_so).await, "{what}");
 }
 
 pub(crate) async fn eventually(what: &str, is_so: impl AsyncFnMut() -> bool) {
-    let wait = Wait::at_most(PATIENCE).every(MOMENT);
+    let wait = Wait::at_most(WAIT_TIMEOUT).every(MOMENT);
     wait.until(what, is_so).await;
 }
 
@@ -216,7 +223,7 @@ pub(crate) async fn subscribe(
 }
 
 pub(crate) async fn listening(options: KafkaOptions, topic: &str) -> (KafkaTransport, Listener) {
-    let (transport, heard) = (connected(options).await, Listener::new(PATIENCE));
+    let (transport, heard) = (connected(options).await, Listener::new(WAIT_TIMEOUT));
     subscribe(&transport, &[topic], heard.clone())
         .await
         .unwrap();
@@ -254,7 +261,7 @@ pub(crate) async fn route(
         }
         buried
     });
-    tokio::time::timeout(PATIENCE, join_all(sends))
+    tokio::time::timeout(WAIT_TIMEOUT, join_all(sends))
         .await
         .expect("all is sent")
         .concat()

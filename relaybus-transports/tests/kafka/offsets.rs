@@ -132,7 +132,7 @@ async fn a_stale_offset_does_not_make_the_consumer_skip_records_of_a_recreated_t
     let late: BaseConsumer = cluster.client().set("group.id", &topic).create().unwrap();
     let mut partition = TopicPartitionList::new();
     partition.add_partition(&topic, 0);
-    let old: TopicPartitionList = late.committed_offsets(partition, PATIENCE).unwrap();
+    let old: TopicPartitionList = late.committed_offsets(partition, WAIT_TIMEOUT).unwrap();
 
     cluster.delete(&topic).await;
     until("the broker forgets the offset", || {
@@ -180,9 +180,9 @@ async fn a_consumer_resumes_at_an_offset_mirrored_from_another_cluster() {
     let copier: BaseConsumer = cluster.client().set("group.id", &source).create().unwrap();
     let mut partition = TopicPartitionList::new();
     partition.add_partition(&source, 0);
-    let committed = copier.committed_offsets(partition, PATIENCE).unwrap();
+    let committed = copier.committed_offsets(partition, WAIT_TIMEOUT).unwrap();
     let label = committed.elements()[0].metadata().to_owned();
-    let cluster_id = copier.client().fetch_cluster_id(PATIENCE).unwrap();
+    let cluster_id = copier.client().fetch_cluster_id(WAIT_TIMEOUT).unwrap();
 
     let prefix_of_0_4_0 = "relaybus-topic-id=";
     for (metadata, expected) in [
@@ -216,10 +216,10 @@ async fn a_committed_offset_beyond_an_open_kafka_transaction_is_not_reset() {
         .set("transactional.id", &topic)
         .create()
         .unwrap();
-    producer.init_transactions(PATIENCE).unwrap();
+    producer.init_transactions(WAIT_TIMEOUT).unwrap();
     producer.begin_transaction().unwrap();
     let open = record(&topic, 0, "open", "note.v1", b"1");
-    producer.send(open, PATIENCE).await.unwrap();
+    producer.send(open, WAIT_TIMEOUT).await.unwrap();
     let operator: BaseConsumer = cluster.client().set("group.id", &topic).create().unwrap();
     let mut end = TopicPartitionList::new();
     end.add_partition_offset(&topic, 0, Offset::Offset(2))
@@ -229,7 +229,7 @@ async fn a_committed_offset_beyond_an_open_kafka_transaction_is_not_reset() {
     // With this option, subscribing waits for the seek.
     let options = cluster.member(&topic).from_beginning(false);
     let (transport, heard) = listening(options, &topic).await;
-    producer.commit_transaction(PATIENCE).unwrap();
+    producer.commit_transaction(WAIT_TIMEOUT).unwrap();
     cluster.put(record(&topic, 0, "new", "note.v1", b"1")).await;
     heard.until(1).await;
     assert_eq!(heard.ids(), ["new"]);
@@ -246,17 +246,17 @@ async fn consumer_lag_reaches_zero_on_a_topic_with_a_transactional_producer() {
         .set("transactional.id", &topic)
         .create()
         .unwrap();
-    producer.init_transactions(PATIENCE).unwrap();
+    producer.init_transactions(WAIT_TIMEOUT).unwrap();
     for (id, commits) in [("committed", true), ("aborted", false)] {
         producer.begin_transaction().unwrap();
         producer
-            .send(record(&topic, 0, id, "note.v1", b"1"), PATIENCE)
+            .send(record(&topic, 0, id, "note.v1", b"1"), WAIT_TIMEOUT)
             .await
             .unwrap();
         let ended = if commits {
-            producer.commit_transaction(PATIENCE)
+            producer.commit_transaction(WAIT_TIMEOUT)
         } else {
-            producer.abort_transaction(PATIENCE)
+            producer.abort_transaction(WAIT_TIMEOUT)
         };
         ended.unwrap();
     }
@@ -286,7 +286,7 @@ async fn the_error_for_mismatched_partition_assignors_names_the_setting_to_fix()
     )
     .await;
     eventually("the error names the setting", async || {
-        let error = subscribe(&ours, &[&topic], Listener::new(PATIENCE))
+        let error = subscribe(&ours, &[&topic], Listener::new(WAIT_TIMEOUT))
             .await
             .unwrap_err();
         error

@@ -31,7 +31,10 @@ fn errors_name_the_invalid_option_without_revealing_secrets() {
             options().publish_timeout(Duration::ZERO),
             "`publish_timeout`",
         ),
-        (options().store_backoff(PATIENCE, MOMENT), "`store_backoff`"),
+        (
+            options().store_backoff(WAIT_TIMEOUT, MOMENT),
+            "`store_backoff`",
+        ),
         (options().set("sasl.pasword", "hunter2"), "`sasl.pasword`"),
         (options().set("sasl.password", "hunter2\0"), "settings"),
         (
@@ -61,7 +64,7 @@ fn the_error_for_a_url_in_the_broker_list_hides_the_password() {
 async fn invalid_subscriptions_are_rejected() {
     let cluster = Cluster::shared();
     let refused = async |transport, topics: &[&str], words| {
-        let error = subscribe(transport, topics, Listener::new(PATIENCE))
+        let error = subscribe(transport, topics, Listener::new(WAIT_TIMEOUT))
             .await
             .unwrap_err();
         assert_error(&error, "RELAYBUS_CONFIGURATION", words);
@@ -81,7 +84,7 @@ async fn invalid_subscriptions_are_rejected() {
                 .is_retryable()
         );
     }
-    subscribe(&member, &[&topic], Listener::new(PATIENCE))
+    subscribe(&member, &[&topic], Listener::new(WAIT_TIMEOUT))
         .await
         .unwrap();
     refused(&member, &["orders"], "one `receive_from`").await;
@@ -97,7 +100,7 @@ async fn a_failed_subscription_can_be_retried_once_the_topic_exists() {
             .startup_timeout(Duration::from_secs(2)),
     )
     .await;
-    let (failed, heard) = (Listener::new(PATIENCE), Listener::new(PATIENCE));
+    let (failed, heard) = (Listener::new(WAIT_TIMEOUT), Listener::new(WAIT_TIMEOUT));
     eventually("the error names the topic", async || {
         subscribe(&member, &[&topic], failed.clone())
             .await

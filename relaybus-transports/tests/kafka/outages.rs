@@ -177,7 +177,7 @@ async fn the_consumer_recovers_from_an_empty_broker_list(kafka: &mut Kafka) {
     let sent = load.end().await;
     heard.until(sent).await;
     assert_in_order(&heard.ids(), sent);
-    let closed = tokio::time::timeout(PATIENCE * 2 / 3, both.close()).await;
+    let closed = tokio::time::timeout(WAIT_TIMEOUT * 2 / 3, both.close()).await;
     closed.expect("the replaced consumer is destroyed").unwrap();
 }
 
@@ -191,7 +191,7 @@ async fn only_a_sender_can_start_during_an_outage(kafka: &Kafka) {
         .startup_timeout(SHORT);
     let sender = connected(options.producer_set("queue.buffering.max.messages", "10")).await;
     assert!(!sender.is_ready());
-    let error = subscribe(&sender, &[&topic], Listener::new(PATIENCE))
+    let error = subscribe(&sender, &[&topic], Listener::new(WAIT_TIMEOUT))
         .await
         .unwrap_err();
     assert_error(&error, "RELAYBUS_KAFKA_GROUP_JOIN_TIMEOUT", "`g`");
@@ -253,7 +253,7 @@ async fn a_frozen_broker_does_not_block_closing(kafka: &mut Kafka) {
     let late = event("e2", None);
     let (error, closed) = tokio::join!(
         refusal(&both, &topic, &late),
-        tokio::time::timeout(PATIENCE / 3, both.close())
+        tokio::time::timeout(WAIT_TIMEOUT / 3, both.close())
     );
     closed.unwrap().unwrap();
     assert_error(&error, "RELAYBUS_KAFKA_TRANSPORT_CLOSED", "closed");

@@ -107,7 +107,10 @@ async fn fails_to_start(options: KafkaOptions, words: &str) {
 async fn permissions_are_granted_and_revoked(kafka: &Kafka, options: KafkaOptions) {
     let cluster = Cluster(kafka.brokers());
     let topic = cluster.topic(1, &[("max.message.bytes", "300000")]).await;
-    let (guest, heard) = (connected(options.clone()).await, Listener::new(PATIENCE));
+    let (guest, heard) = (
+        connected(options.clone()).await,
+        Listener::new(WAIT_TIMEOUT),
+    );
     let error = subscribe(&guest, &[&topic], heard.clone())
         .await
         .unwrap_err();
@@ -168,7 +171,7 @@ async fn permissions_are_granted_and_revoked(kafka: &Kafka, options: KafkaOption
     .await;
     assert!(!guest.is_ready());
     let newcomer = connected(options.clone()).await;
-    let error = subscribe(&newcomer, &[&topic], Listener::new(PATIENCE))
+    let error = subscribe(&newcomer, &[&topic], Listener::new(WAIT_TIMEOUT))
         .await
         .unwrap_err();
     assert_error(&error, "RELAYBUS_CONFIGURATION", &topic);
@@ -191,7 +194,7 @@ async fn a_forbidden_topic_does_not_block_the_others(
         .unwrap();
     let (guest, heard) = (
         connected(options.from_beginning(false)).await,
-        Listener::new(PATIENCE),
+        Listener::new(WAIT_TIMEOUT),
     );
     subscribe(&guest, &[readable, &forbidden], heard.clone())
         .await

@@ -261,7 +261,10 @@ async fn the_transport_uses_a_supplied_producer_without_closing_it() {
     sender.close().await.unwrap();
     drop(sender);
     producer
-        .send(FutureRecord::to(&topic).key("k").payload("own"), PATIENCE)
+        .send(
+            FutureRecord::to(&topic).key("k").payload("own"),
+            WAIT_TIMEOUT,
+        )
         .await
         .unwrap();
     assert_eq!(cluster.records(&topic).await.len(), 4);

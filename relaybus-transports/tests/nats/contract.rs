@@ -8,7 +8,7 @@ use relaybus_servers::nats::request;
 use relaybus_testing::transport_suite::TransportFactory;
 use relaybus_transports::nats::NatsTransport;
 
-use crate::kit::{ONE_NODE, PATIENCE, Setup, Site};
+use crate::kit::{ONE_NODE, Setup, Site, WAIT_TIMEOUT};
 
 relaybus_testing::transport_contract! {
     mod nats;
@@ -61,6 +61,6 @@ impl TransportFactory for Factory {
     }
 
     fn patience(&self) -> Duration {
-        PATIENCE / 2
+        WAIT_TIMEOUT / 2
     }
 }

@@ -16,7 +16,7 @@ use relaybus_transports::nats::{NatsOptions, NatsTransport};
 use serde_json::{Value, json};
 use tokio::sync::watch;
 
-pub(crate) const PATIENCE: Duration = Duration::from_secs(180);
+pub(crate) const WAIT_TIMEOUT: Duration = Duration::from_secs(180);
 pub(crate) const SUBJECT: &str = "orders.placed";
 pub(crate) const STREAM: &str = "ORDERS";
 pub(crate) const GROUP: &str = "billing";
@@ -46,7 +46,7 @@ impl Site {
         nats.add_stream("DEAD", "relaybus.dead.>", "").unwrap();
         nats.add_stream(STREAM, "orders.>", stream_settings)
             .unwrap();
-        let heard = Listener::new(PATIENCE);
+        let heard = Listener::new(WAIT_TIMEOUT);
         Self { nats, heard }
     }
 
@@ -175,7 +175,7 @@ impl Site {
     }
 
     pub(crate) async fn until_acknowledged(&self) {
-        let wait = Wait::at_most(PATIENCE).every(Duration::from_millis(50));
+        let wait = Wait::at_most(WAIT_TIMEOUT).every(Duration::from_millis(50));
         let check = || {
             let consumer = self.consumer();
             let is_done = consumer["num_ack_pending"] == 0 && consumer["num_pending"] == 0;
@@ -293,7 +293,7 @@ pub(crate) async fn send_patiently(sender: &NatsTransport, event: &Envelope) {
             tokio::time::sleep(Duration::from_millis(50)).await;
         }
     };
-    tokio::time::timeout(PATIENCE, sending).await.unwrap();
+    tokio::time::timeout(WAIT_TIMEOUT, sending).await.unwrap();
 }
 
 /// Returns the error of one attempt to send the event.
@@ -310,6 +310,6 @@ pub(crate) fn assert_error(error: &Error, code: &str, text: &str) {
 }
 
 pub(crate) async fn until(what: &str, mut condition: impl FnMut() -> bool) {
-    let wait = Wait::at_most(PATIENCE).every(Duration::from_millis(50));
+    let wait = Wait::at_most(WAIT_TIMEOUT).every(Duration::from_millis(50));
     wait.until(what, async || condition()).await;
 }

@@ -110,7 +110,7 @@ async fn a_classic_queue_on_a_stopped_node_is_an_outage(nodes: &mut [RabbitMq; 3
     nodes[2].process().kill();
 
     let strict = connected(options(&down)).await;
-    let error = subscribe(&strict, Listener::new(PATIENCE))
+    let error = subscribe(&strict, Listener::new(WAIT_TIMEOUT))
         .await
         .unwrap_err();
     assert_eq!(error.code(), UNAVAILABLE, "{error}");
@@ -140,7 +140,7 @@ async fn a_move_survives_a_kill_after_each_request() {
         group.send(30).await;
         group.rig.proxy.go_silent(marker, request, true);
         let member = MemberProcess::start(&group.rig);
-        Wait::at_most(PATIENCE)
+        Wait::at_most(WAIT_TIMEOUT)
             .every(SOON)
             .until("the request is made", async || {
                 group.send(1).await;

@@ -67,7 +67,7 @@ async fn invalid_subscriptions_are_rejected() {
             "set `group` or `queue`",
         ),
     ] {
-        let error = subscribe(&transport, Listener::new(PATIENCE))
+        let error = subscribe(&transport, Listener::new(WAIT_TIMEOUT))
             .await
             .unwrap_err();
         assert_eq!(error.code(), "RELAYBUS_CONFIGURATION");
@@ -117,7 +117,7 @@ async fn startup_times_out_if_the_broker_never_responds() {
     assert_eq!(transport.connect().await.unwrap_err().code(), UNAVAILABLE);
     let (mut socket, _) = peer.accept().await.unwrap();
     assert!(
-        tokio::time::timeout(PATIENCE, socket.read_to_end(&mut Vec::new()))
+        tokio::time::timeout(WAIT_TIMEOUT, socket.read_to_end(&mut Vec::new()))
             .await
             .is_ok()
     );

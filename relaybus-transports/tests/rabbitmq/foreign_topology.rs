@@ -115,7 +115,7 @@ async fn consuming_a_classic_queue_requires_the_existing_queue_option() {
         .redeclare_interval(NEVER);
     let transport = connected(options.clone()).await;
     let fails_with = async |options, words: &str| {
-        let error = subscribe(&connected(options).await, Listener::new(PATIENCE))
+        let error = subscribe(&connected(options).await, Listener::new(WAIT_TIMEOUT))
             .await
             .unwrap_err();
         assert!(
@@ -127,7 +127,7 @@ async fn consuming_a_classic_queue_requires_the_existing_queue_option() {
     rig.plain_queue(table([])).await;
     fails_with(rig.options(), "`existing_queue`").await;
 
-    let heard = Listener::new(PATIENCE);
+    let heard = Listener::new(WAIT_TIMEOUT);
     subscribe(&transport, heard.clone()).await.unwrap();
     heard.fail_next(5);
     send_all(&transport, THERE, &events(3)).await;

@@ -47,7 +47,7 @@ impl OldGroup {
         let (channel, queue) = (rig.plain().await, rig.queue("").into());
         let declared = channel.queue_declare(queue, QueueDeclareOptions::durable(), arguments);
         declared.await.unwrap();
-        let (sent, heard) = (Cell::new(0), Listener::new(PATIENCE));
+        let (sent, heard) = (Cell::new(0), Listener::new(WAIT_TIMEOUT));
         let group = Self {
             rig,
             sender,
@@ -97,7 +97,7 @@ impl OldGroup {
     /// Keeps sending until a member has subscribed to the successor, which must exist.
     pub(crate) async fn send_until_moved(&self) {
         let channel = self.rig.plain().await;
-        Wait::at_most(PATIENCE)
+        Wait::at_most(WAIT_TIMEOUT)
             .every(SOON)
             .until("the successor has a consumer", async || {
                 self.send(1).await;

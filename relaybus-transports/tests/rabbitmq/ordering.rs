@@ -43,7 +43,7 @@ impl Receive for Failing {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn prefetched_messages_keep_their_order_when_the_active_consumer_fails() {
     const EVENTS: usize = 1200;
-    let (rig, heard) = (Rig::new(), Listener::new(PATIENCE));
+    let (rig, heard) = (Rig::new(), Listener::new(WAIT_TIMEOUT));
     let options = rig.options_at(&rig.direct).batch_size(40);
     backlog(options.clone(), EVENTS).await;
     let member = async |batches: usize| -> (RabbitMqTransport, Arc<AtomicUsize>) {
@@ -81,7 +81,7 @@ pub(crate) async fn blocked_group(
     options: RabbitMqOptions,
     size: usize,
 ) -> (Vec<RabbitMqTransport>, Listener) {
-    let (mut members, inbox) = (Vec::new(), Listener::new(PATIENCE));
+    let (mut members, inbox) = (Vec::new(), Listener::new(WAIT_TIMEOUT));
     inbox.fail_always(true);
     for _ in 0..size {
         let member = connected(options.clone()).await;
@@ -154,7 +154,7 @@ async fn no_message_is_dead_lettered_when_all_members_disconnect() {
 
 #[tokio::test]
 async fn a_message_that_the_client_cannot_parse_is_dead_lettered_alone() {
-    let (rig, heard) = (Rig::new(), Listener::new(PATIENCE));
+    let (rig, heard) = (Rig::new(), Listener::new(WAIT_TIMEOUT));
     let (options, sent) = (
         rig.options().reconnect_backoff(SOON / 50, SOON / 50),
         events(22),

@@ -116,7 +116,7 @@ async fn periodic_binds_replace_their_channel_to_free_its_memory() {
     let _receiver = listening(options.redeclare_interval(CONSTANTLY)).await;
     let binds = || rig.frames_with(b"orders.*");
     for count in (0..=MAX_BINDS + 20).step_by(20) {
-        let wait = Wait::at_most(PATIENCE).every(SOON * 5);
+        let wait = Wait::at_most(WAIT_TIMEOUT).every(SOON * 5);
         wait.until("more binds", async || binds().len() >= count)
             .await;
     }

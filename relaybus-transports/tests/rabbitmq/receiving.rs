@@ -92,7 +92,7 @@ async fn the_consumer_survives_a_panic_in_the_store() {
     let rig = Rig::new();
     backlog(rig.options(), 10).await;
     let transport = connected(rig.options()).await;
-    let heard = Listener::new(PATIENCE);
+    let heard = Listener::new(WAIT_TIMEOUT);
     subscribe(&transport, Troubled::Panics(heard.clone(), true.into()))
         .await
         .unwrap();
@@ -193,7 +193,7 @@ async fn a_closing_consumer_stores_its_batch_before_the_next_consumer_takes_over
     backlog(rig.options(), 8).await;
     let (active, first, signals) = (
         connected(rig.options().batch_size(1)).await,
-        Listener::new(PATIENCE),
+        Listener::new(WAIT_TIMEOUT),
         Arc::<[Notify; 2]>::default(),
     );
     subscribe(&active, Troubled::Halts(first.clone(), signals.clone()))

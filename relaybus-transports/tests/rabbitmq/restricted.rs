@@ -37,7 +37,7 @@ async fn broker_limits_permissions_and_tls_produce_the_right_errors() {
 /// Sends a few oversized events among small ones. Only the broker knows the size limit.
 async fn too_large_among_small(broker: &RabbitMq) {
     let rig = Rig::at(&broker.url());
-    let (transport, heard) = listening(rig.options().publish_timeout(PATIENCE)).await;
+    let (transport, heard) = listening(rig.options().publish_timeout(WAIT_TIMEOUT)).await;
     let large = RawPayload::new(format!("\"{}\"", "x".repeat(60_000))).unwrap();
     join_all((0..20).map(async |key| {
         let mut run = Vec::from_iter((0..10).map(|number| event(&format!("{key}-{number}"), None)));
@@ -92,7 +92,7 @@ async fn permissions(broker: &RabbitMq) {
         ])
         .unwrap();
     let clerk = connected(rig.options_at(&rig.url.replace("guest:", "clerk:"))).await;
-    let error = subscribe(&clerk, Listener::new(PATIENCE))
+    let error = subscribe(&clerk, Listener::new(WAIT_TIMEOUT))
         .await
         .unwrap_err();
     assert!(error.to_string().contains("permissions"), "{error}");
@@ -125,7 +125,11 @@ async fn without_the_configure_permission(broker: &RabbitMq) {
         .unwrap_err();
     assert!(error.to_string().contains("permissions"), "{error}");
     listening(rig.options()).await.0.close().await.unwrap();
-    let error = subscribe(&connected(as_clerk.clone()).await, Listener::new(PATIENCE)).await;
+    let error = subscribe(
+        &connected(as_clerk.clone()).await,
+        Listener::new(WAIT_TIMEOUT),
+    )
+    .await;
     let error: String = error.unwrap_err().to_string();
     assert!(error.contains("`configure`"), "{error}");
     let (clerk, heard) = listening(as_clerk.existing_queue(rig.queue(""))).await;
@@ -162,7 +166,7 @@ async fn a_move_needs_all_permissions_on_the_successor(broker: &RabbitMq) {
             .control(&["set_permissions", "clerk", configure, ".*", read])
             .unwrap();
         let clerk = connected(rig.options_at(&rig.url.replace("guest:", "clerk:"))).await;
-        let error = subscribe(&clerk, Listener::new(PATIENCE))
+        let error = subscribe(&clerk, Listener::new(WAIT_TIMEOUT))
             .await
             .unwrap_err();
         let advice = format!("permissions on `{}`", rig.queue(".ordered"));
@@ -175,7 +179,7 @@ async fn a_move_needs_all_permissions_on_the_successor(broker: &RabbitMq) {
 
 async fn more_routing_keys_than_channels(broker: &RabbitMq) {
     let rig = Rig::at(&broker.url());
-    let (transport, heard) = listening(rig.options().publish_timeout(PATIENCE)).await;
+    let (transport, heard) = listening(rig.options().publish_timeout(WAIT_TIMEOUT)).await;
     let send_to = async |key: usize, round: usize| {
         let sent = send(
             &transport,

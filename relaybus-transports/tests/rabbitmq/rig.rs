@@ -18,7 +18,7 @@ use relaybus_testing::transport_suite::TransportFactory;
 use relaybus_testing::transport_suite::kit::{Listener, event, send};
 use relaybus_transports::rabbitmq::{RabbitMqOptions, RabbitMqTransport};
 
-pub(crate) const PATIENCE: Duration = Duration::from_secs(90);
+pub(crate) const WAIT_TIMEOUT: Duration = Duration::from_secs(90);
 pub(crate) const SOON: Duration = Duration::from_millis(50);
 pub(crate) const NEVER: Duration = Duration::from_secs(3600);
 pub(crate) const THERE: &str = "orders.placed";
@@ -196,7 +196,7 @@ impl Rig {
 impl Drop for Rig {
     fn drop(&mut self) {
         self.proxy.refuse();
-        let clearing = async { tokio::time::timeout(PATIENCE / 9, self.clear_away()).await };
+        let clearing = async { tokio::time::timeout(WAIT_TIMEOUT / 9, self.clear_away()).await };
         std::thread::scope(|threads| {
             threads.spawn(|| tokio::runtime::Runtime::new().unwrap().block_on(clearing));
         });
@@ -246,7 +246,7 @@ impl TransportFactory for Rig {
     }
 
     fn patience(&self) -> Duration {
-        PATIENCE
+        WAIT_TIMEOUT
     }
 }
 
@@ -258,7 +258,7 @@ pub(crate) async fn connected(options: RabbitMqOptions) -> RabbitMqTransport {
 
 /// Returns a transport that subscribes to `orders.*`, and its inbox.
 pub(crate) async fn listening(options: RabbitMqOptions) -> (RabbitMqTransport, Listener) {
-    let (transport, heard) = (connected(options).await, Listener::new(PATIENCE));
+    let (transport, heard) = (connected(options).await, Listener::new(WAIT_TIMEOUT));
     subscribe(&transport, heard.clone()).await.unwrap();
     (transport, heard)
 }
@@ -305,7 +305,7 @@ pub(crate) async fn fails_with(transport: &RabbitMqTransport, code: &str) -> Err
 }
 
 pub(crate) async fn until(what: &str, is_so: impl AsyncFnMut() -> bool) {
-    Wait::at_most(PATIENCE).until(what, is_so).await;
+    Wait::at_most(WAIT_TIMEOUT).until(what, is_so).await;
 }
 
 pub(crate) fn table<const N: usize>(fields: [(&str, AMQPValue); N]) -> FieldTable {

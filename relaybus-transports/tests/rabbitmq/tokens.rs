@@ -183,7 +183,7 @@ impl Issuer {
     /// The first token is valid for at least `lifetime` seconds.
     async fn service(&self, mut lifetime: u64) -> Service {
         loop {
-            let (rig, heard) = (Rig::at(&self.broker.url()), Listener::new(PATIENCE));
+            let (rig, heard) = (Rig::at(&self.broker.url()), Listener::new(WAIT_TIMEOUT));
             rig.proxy.record();
             let expiry: u64 = now() + lifetime;
             let url = Arc::new(Mutex::new(Some(self.url(&rig, expiry))));

@@ -11,7 +11,7 @@ use relaybus::admin::{
 };
 use relaybus::clock::Timestamp;
 
-use crate::request::{AuthorizedRequest, KEY_OF, PATIENCE, ROWS};
+use crate::request::{AuthorizedRequest, KEY_OF, ROWS, SCAN_TIMEOUT};
 use crate::view::frame::Page;
 use crate::view::parts::{
     Mood, button, card, choice, more, needs, or_dash, pills, short, slots, state, status_state,
@@ -47,7 +47,7 @@ pub(super) async fn deliveries(request: &AuthorizedRequest) -> Result<Page> {
     let query = request.deliveries(now).await?;
     let page = request
         .admin
-        .deliveries_within(&query, ROWS, PATIENCE)
+        .deliveries_within(&query, ROWS, SCAN_TIMEOUT)
         .await?;
     let statuses = [
         ("", "unfinished"),
@@ -240,7 +240,7 @@ pub(super) async fn find(request: &AuthorizedRequest, overview: &Overview) -> Re
     );
     let found = request
         .admin
-        .find_within(text, request.text("after"), PATIENCE)
+        .find_within(text, request.text("after"), SCAN_TIMEOUT)
         .await?;
     let rows = found.events.iter().map(|event| {
         let ids: Vec<DeliveryId> = event.handlers.iter().map(|handler| DeliveryId::new(handler.clone(), event.id.clone())).collect();

@@ -30,9 +30,7 @@ use crate::dead_lettered::DeadLettered;
 use crate::error::{Error, Result};
 use crate::event::{Event, EventId, OrderingKey};
 use crate::store::operate::{Change, Count, Delivery, Listing, StoredEvent};
-use crate::store::{
-    DEFAULT_PAGE, DeliveryId, DeliveryStatus, EraseRequest, MAX_PAGE, is_erased,
-};
+use crate::store::{DEFAULT_PAGE, DeliveryId, DeliveryStatus, EraseRequest, MAX_PAGE, is_erased};
 
 /// How long a plan counts.
 const COUNTING: Duration = Duration::from_secs(2);

@@ -42,7 +42,7 @@ impl State {
             && let Some((_, position)) = source.next
         {
             if runs.is_empty() {
-                runs.reserve(request.limit.min(MOST_RESERVED));
+                runs.reserve(request.limit.min(MAX_RESERVED));
             }
             let head = Place {
                 queue: source.queue,
@@ -256,4 +256,4 @@ fn oldest(sources: &mut [Source]) -> Option<&mut Source> {
 }
 
 /// Runs that an answer has room for without growing.
-const MOST_RESERVED: usize = 256;
+const MAX_RESERVED: usize = 256;

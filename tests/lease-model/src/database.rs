@@ -8,8 +8,8 @@ use crate::config::{Config, bits};
 use crate::invariants::{
     CLAIM_ENDED, CLAIM_OF_OTHER, EFFECT_TWICE, FOREIGN_LANE, MARK_HIDES, NO_EFFECT,
 };
+use crate::liveness_lock::key_bit;
 use crate::mutant::Mutant;
-use crate::sign::key_bit;
 use crate::state::{D, H, Life, Lock, Owner, Ran, Row, Session, State, Tx, worker_of};
 use crate::statement::{Answer, Stmt, Turn};
 

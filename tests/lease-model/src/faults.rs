@@ -3,8 +3,8 @@
 use crate::config::{Config, bits};
 use crate::database::{commit, execute, may_expire};
 use crate::lanes::leave_lane;
+use crate::liveness_lock::{fall_silent, listen};
 use crate::mutant::Mutant;
-use crate::sign::{fall_silent, listen};
 use crate::state::{Hold, Life, Lock, Owner, Row, State, Tx, Worker, worker_of};
 use crate::statement::Stmt;
 use crate::step::Effect;

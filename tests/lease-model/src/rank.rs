@@ -6,7 +6,7 @@
 //! ranked in groups, and each halt starts a new group.
 
 use crate::config::{Config, bits};
-use crate::sign::GROUP;
+use crate::liveness_lock::GROUP;
 use crate::state::{Owner, State, W, worker_of};
 use crate::statement::{Stmt, Turn};
 
@@ -61,7 +61,7 @@ impl State {
         let mine = self.owner(worker_of(owner)) == owner;
         let worker = &mut self.workers[worker_of(owner)];
         // Rank 0 means that no statement has updated the row. The first number of each later group is reserved for
-        // `sign::halt`.
+        // `liveness_lock::halt`.
         let group = |turn: u8| turn / GROUP * GROUP;
         let mut used: u128 = (0..u128::BITS / u32::from(GROUP))
             .fold(0, |all, first| all | 1 << (first * u32::from(GROUP)));

@@ -4,7 +4,7 @@
 //! as ranks, so that a state does not grow with time.
 
 use crate::config::{Budget, Config, bits};
-use crate::sign::listen;
+use crate::liveness_lock::listen;
 use crate::statement::{Answer, Stmt};
 
 /// The maximum number of deliveries.

@@ -10,11 +10,11 @@ use crate::faults::{
 };
 use crate::invariants::{LIVES, check};
 use crate::lanes::{answered, is_worth_a_look, look, seen};
-use crate::mutant::Mutant;
-use crate::sign::{
+use crate::liveness_lock::{
     cut, halt, halted, lock_silent, must_sign, reconnect, restart_server, run_out, send_sign,
     signed,
 };
+use crate::mutant::Mutant;
 use crate::state::{D, H, Hold, L, Life, Lock, Row, State, Tx, W, worker_of};
 use crate::statement::{Answer, Stmt};
 use crate::takeover::{free, is_over, lock_ended, victim};

@@ -248,7 +248,7 @@ pub(crate) fn leave(state: &mut State, worker: usize) {
     }
     let me = &state.workers[worker];
     let (handlers, incarnation, signs) = (me.handlers, me.incarnation, me.signs);
-    crate::sign::fall_silent(state, worker);
+    crate::liveness_lock::fall_silent(state, worker);
     state.workers[worker] = crate::state::Worker::fresh(handlers, incarnation);
     (state.workers[worker].life, state.workers[worker].signs) = (crate::state::Life::Down, signs);
 }

@@ -14,7 +14,7 @@ use crate::tools;
 /// Where distributions put the program.
 const PROGRAMS: [&str; 2] = ["/usr/sbin/pgbouncer", "/usr/bin/pgbouncer"];
 /// The timeout for PgBouncer's startup.
-const PATIENCE: Duration = Duration::from_secs(10);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The path of PgBouncer, if it is installed.
 pub fn program() -> Option<PathBuf> {
@@ -94,7 +94,7 @@ impl Pooler {
         };
         let began = Instant::now();
         while TcpStream::connect(("127.0.0.1", port)).is_err() {
-            if began.elapsed() > PATIENCE {
+            if began.elapsed() > WAIT_TIMEOUT {
                 let said = fs::read_to_string(&log).unwrap_or_default();
                 return Err(Error::other(format!(
                     "`{}` does not start: {}",

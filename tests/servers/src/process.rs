@@ -13,7 +13,7 @@ use crate::machine::run;
 use crate::wait::Wait;
 
 /// How long a server may take to start or to stop, on a busy machine.
-const PATIENCE: Duration = Duration::from_secs(180);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(180);
 
 /// A program that runs in the foreground. It is killed when the value is dropped.
 #[derive(Debug)]
@@ -177,9 +177,9 @@ pub(crate) fn apart(command: &mut Command) -> &mut Command {
     command
 }
 
-/// Polls `condition`, and returns whether it became true before the timeout [`PATIENCE`].
+/// Polls `condition`, and returns whether it became true before the timeout [`WAIT_TIMEOUT`].
 pub(crate) fn eventually(mut condition: impl FnMut() -> bool) -> bool {
-    let wait = Wait::at_most(PATIENCE).every(Duration::from_millis(50));
+    let wait = Wait::at_most(WAIT_TIMEOUT).every(Duration::from_millis(50));
     wait.blocking(|| condition().then_some(()).ok_or(()))
         .is_ok()
 }

@@ -125,7 +125,7 @@ impl Evidence {
             effects,
             left,
             integrity,
-            longest_takeover: B::LONGEST_TAKEOVER,
+            longest_takeover: B::MAX_TAKEOVER,
             lease: B::LEASE,
             conflicts: B::CONFLICTS,
             ..evidence

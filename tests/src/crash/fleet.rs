@@ -73,7 +73,7 @@ pub(super) struct Counts {
 }
 
 /// The timeout for a graceful shutdown.
-const PATIENCE: Duration = Duration::from_secs(60);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
 
 impl Fleet {
     pub(super) fn new(
@@ -261,11 +261,11 @@ impl Fleet {
                 place.child = None;
                 self.ended(index, status, pause);
             } else if let Mood::Terminated { at } = place.mood
-                && at.elapsed() > PATIENCE
+                && at.elapsed() > WAIT_TIMEOUT
             {
                 let (role, process) = (place.role.name(), place.process);
                 self.faults.push(format!(
-                    "process {process}, a {role}, did not end within {PATIENCE:?} of SIGTERM"
+                    "process {process}, a {role}, did not end within {WAIT_TIMEOUT:?} of SIGTERM"
                 ));
                 self.kill(index);
             }

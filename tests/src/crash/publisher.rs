@@ -18,7 +18,7 @@ use super::plan::{Kind, Plan, PlannedEvent};
 use super::{Base, Features, Process, bus, bus_without_handlers, features, started, timers};
 
 /// A publisher waits while more than this many deliveries are pending.
-const MOST_PENDING: u64 = 3_000;
+const MAX_PENDING: u64 = 3_000;
 
 /// The file in which this slot's publisher records its transaction outcomes.
 pub(super) fn answers(folder: &std::path::Path, slot: u32) -> std::path::PathBuf {
@@ -112,7 +112,7 @@ pub(super) async fn publish<B: Base>(me: &Process) -> Result<(), BoxError> {
                     .bus
                     .statistics()
                     .await
-                    .is_ok_and(|counts| counts.pending > MOST_PENDING)
+                    .is_ok_and(|counts| counts.pending > MAX_PENDING)
             {
                 tokio::time::sleep(Duration::from_millis(50)).await;
             }

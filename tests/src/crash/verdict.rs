@@ -9,8 +9,8 @@ use std::time::Duration;
 
 use super::combined::{ATTEMPTS, LIMITED, batched};
 use super::evidence::{Evidence, Transaction};
+use super::faults::Harm;
 use super::handlers::POISON_STARTS;
-use super::harm::Harm;
 use super::journal::{Line, Start, What};
 use super::plan::Kind;
 use super::publisher::Answer;

@@ -15,7 +15,7 @@ use relaybus_transports::kafka::{KafkaTransport, rdkafka};
 use super::broker::{Broker, Result};
 use super::plan::{LEDGER, PAYMENTS, SIZE_LIMIT};
 
-const PATIENCE: Duration = Duration::from_secs(60);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A broker of Kafka with six partitions for each service.
 #[derive(Debug)]
@@ -30,7 +30,7 @@ impl OnKafka {
 
     async fn create(&self, topic: NewTopic<'_>) -> Result {
         let admin: AdminClient<_> = self.settings().create()?;
-        let options = AdminOptions::new().operation_timeout(Some(PATIENCE / 2));
+        let options = AdminOptions::new().operation_timeout(Some(WAIT_TIMEOUT / 2));
         for created in admin.create_topics([&topic], &options).await? {
             created.map_err(|(_, error)| error)?;
         }
@@ -115,11 +115,11 @@ impl Broker for OnKafka {
         let is_there = || {
             admin
                 .inner()
-                .fetch_watermarks(service, 0, PATIENCE / 60)
+                .fetch_watermarks(service, 0, WAIT_TIMEOUT / 60)
                 .is_ok()
         };
         while is_there() {
-            super::run::pause(Duration::from_millis(100)).await;
+            super::run::delay(Duration::from_millis(100)).await;
         }
         Ok(())
     }
@@ -136,7 +136,7 @@ impl Broker for OnKafka {
         let producer: FutureProducer = self.settings().create()?;
         let record = FutureRecord::to(service).key(body).payload(body);
         producer
-            .send(record, PATIENCE)
+            .send(record, WAIT_TIMEOUT)
             .await
             .map_err(|(error, _)| error)?;
         Ok(())
@@ -152,8 +152,8 @@ impl Broker for OnKafka {
         from.add_partition_offset(&topic, 0, Offset::Offset(0))?;
         reader.assign(&from)?;
         let mut bodies = Vec::new();
-        for _ in 0..reader.fetch_watermarks(&topic, 0, PATIENCE)?.1 {
-            let record = tokio::time::timeout(PATIENCE, reader.recv()).await??;
+        for _ in 0..reader.fetch_watermarks(&topic, 0, WAIT_TIMEOUT)?.1 {
+            let record = tokio::time::timeout(WAIT_TIMEOUT, reader.recv()).await??;
             bodies.push(String::from_utf8_lossy(record.payload().unwrap_or_default()).into_owned());
         }
         Ok(bodies)

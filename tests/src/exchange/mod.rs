@@ -9,7 +9,7 @@
 //! `RELAYBUS_EXCHANGE_EVENTS` sets the number of events. More events also mean more rounds of faults.
 
 mod broker;
-mod harm;
+mod faults;
 mod kafka;
 mod nats;
 mod payments;

@@ -10,7 +10,7 @@ use relaybus_servers::{Folder, Process, Service, postgres, variable};
 use relaybus_stores::SqliteStore;
 
 use super::broker::{Broker, Result};
-use super::harm::ROUND;
+use super::faults::ROUND;
 use super::payments::Payments;
 use super::plan::{LEDGER, PAYMENTS, booked, is_too_large, paid, publish};
 use super::service::{NOTES, REPEATED, Site};
@@ -19,7 +19,7 @@ use super::verdict::faults;
 const DEFAULT_EVENTS: i64 = 500;
 const EVENTS_A_ROUND: i64 = 25_000;
 /// The test fails after this long without progress.
-pub(super) const PATIENCE: Duration = Duration::from_secs(150);
+pub(super) const WAIT_TIMEOUT: Duration = Duration::from_secs(150);
 const MEMBERS: [&str; 4] = [LEDGER, PAYMENTS, LEDGER, PAYMENTS];
 
 /// Runs the exchange with `program` as the processes of the services, and returns a summary.
@@ -135,7 +135,7 @@ impl<B: Broker> Run<B> {
     pub(super) async fn until_settled(&mut self) -> Result {
         self.until_all_are_noted().await?;
         let began = Instant::now();
-        while began.elapsed() < PATIENCE {
+        while began.elapsed() < WAIT_TIMEOUT {
             for service in [LEDGER, PAYMENTS] {
                 let bodies = self.broker.dead_letters(service).await?;
                 self.buried
@@ -144,7 +144,7 @@ impl<B: Broker> Run<B> {
             if self.unfinished().await? == 0 && self.buried.is_superset(&self.junk) {
                 return Ok(());
             }
-            pause(Duration::from_millis(200)).await;
+            delay(Duration::from_millis(200)).await;
         }
         Err(self
             .failure("deliveries or junk stay on their way")
@@ -162,7 +162,7 @@ impl<B: Broker> Run<B> {
         const COUNT: &str = "SELECT count(*) FROM noted";
         let wanted = i64::try_from((0..events).filter(|number| !is_too_large(*number)).count())?;
         let (mut last, mut changed) = (0, Instant::now());
-        while changed.elapsed() < PATIENCE {
+        while changed.elapsed() < WAIT_TIMEOUT {
             let noted: i64 = if service == PAYMENTS {
                 self.payments.count().await?
             } else {
@@ -175,7 +175,7 @@ impl<B: Broker> Run<B> {
             } else if noted > last {
                 (last, changed) = (noted, Instant::now());
             }
-            pause(Duration::from_millis(
+            delay(Duration::from_millis(
                 (wanted - noted).clamp(20, 500).unsigned_abs(),
             ))
             .await;
@@ -288,7 +288,7 @@ async fn dead_letters(bus: &RelayBus) -> Result<BTreeSet<String>> {
     }
 }
 
-pub(super) async fn pause(duration: Duration) {
+pub(super) async fn delay(duration: Duration) {
     // sleep: the other processes fail and recover in real time.
     tokio::time::sleep(duration).await;
 }

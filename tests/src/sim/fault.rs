@@ -31,10 +31,10 @@ pub(crate) fn unreachable(what: &str) -> Error {
 }
 
 /// More store calls than this from one process within a millisecond count as a busy loop.
-const MOST_CALLS_AT_ONCE: u64 = 2000;
+const MAX_CALLS_AT_ONCE: u64 = 2000;
 
 /// The maximum number of store calls of one process in a whole simulation.
-const MOST_CALLS: u64 = 200_000;
+const MAX_CALLS: u64 = 200_000;
 
 impl Process {
     /// Simulates sending a request: waits while the process is frozen, and then for the latency. Fails if the request
@@ -86,7 +86,7 @@ impl Process {
             meter.at_once += 1;
             (meter.calls, meter.at_once)
         };
-        if at_once > MOST_CALLS_AT_ONCE || calls > MOST_CALLS {
+        if at_once > MAX_CALLS_AT_ONCE || calls > MAX_CALLS {
             let text = format!(
                 "{} made {at_once} store calls within a millisecond, {calls} in all",
                 self.name

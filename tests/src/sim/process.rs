@@ -52,7 +52,7 @@ pub(super) struct Meter {
 }
 
 /// More timers than this from one process within a millisecond count as a busy loop.
-const MOST_TIMERS_AT_ONCE: u64 = 20_000;
+const MAX_TIMERS_AT_ONCE: u64 = 20_000;
 
 impl Process {
     /// Creates a process in `slot`. `life` is the number of earlier processes in that slot.
@@ -364,7 +364,7 @@ impl Process {
             meter.timers += 1;
             meter.timers
         };
-        if timers > MOST_TIMERS_AT_ONCE {
+        if timers > MAX_TIMERS_AT_ONCE {
             let text = format!("{} set {timers} timers within a millisecond", self.name);
             self.world
                 .violate("no busy loop", text, vec![self.name.clone()]);

@@ -38,7 +38,7 @@ pub(crate) struct World {
 }
 
 /// A simulation whose trace reaches this many lines is assumed to be in an endless loop.
-const LONGEST_STORY: usize = 500_000;
+const MAX_HISTORY: usize = 500_000;
 
 impl World {
     pub(crate) fn new(plan: Plan, mutation: Mutation, clock: VirtualClock) -> Self {
@@ -92,7 +92,7 @@ impl World {
         let mut story = lock(&self.story);
         story.push(format!("{} {who:<6} {what}", at(self.now())));
         assert!(
-            story.len() < LONGEST_STORY,
+            story.len() < MAX_HISTORY,
             "seed {} never ends: {:#?}",
             self.plan.seed,
             &story[story.len() - 50..]

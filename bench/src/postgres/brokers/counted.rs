@@ -13,7 +13,7 @@ use tokio::sync::Notify;
 use crate::effort::{Effort, Watch};
 
 pub(super) const NAME: &str = "broker";
-const PATIENCE: Duration = Duration::from_secs(120);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(120);
 
 #[derive(Clone)]
 pub(super) struct Counted(Arc<State>);
@@ -43,7 +43,7 @@ impl Counted {
 
     /// Waits for all events. Returns the effort per event, from the start of the first to the end of the last.
     pub(super) async fn wait(&self) -> Result<Effort, BoxError> {
-        let all = tokio::time::timeout(PATIENCE, self.0.all.notified()).await;
+        let all = tokio::time::timeout(WAIT_TIMEOUT, self.0.all.notified()).await;
         let began = all
             .ok()
             .and(self.0.began.get())

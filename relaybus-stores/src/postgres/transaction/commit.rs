@@ -37,7 +37,7 @@ use crate::postgres::background::{SERVER_TIMEOUT, elapsed_since, instant};
 use crate::postgres::connection::handle::{RunError, TransactionState};
 use crate::postgres::connection::pooler::ServerLink;
 use crate::postgres::connection::read_only::Uncommitted;
-use crate::postgres::connection::silence::{Origin, PATIENCE, Watchdog};
+use crate::postgres::connection::silence::{Origin, SILENCE_TIMEOUT, Watchdog};
 use crate::postgres::connection::timeline;
 use crate::postgres::connection::timeline::Timeline;
 use crate::postgres::error::COMPLETING;
@@ -150,7 +150,7 @@ impl CommitState {
     /// Implements [`StoreTransaction::__until_lost`]. A short timeout would always expire first.
     pub(crate) fn until_lost(&self) -> Option<BoxFuture<'static, Error>> {
         let flags = &self.flags;
-        let may_last = flags.budget.is_none_or(|budget| budget > PATIENCE);
+        let may_last = flags.budget.is_none_or(|budget| budget > SILENCE_TIMEOUT);
         may_last.then(|| {
             self.link
                 .watchdog

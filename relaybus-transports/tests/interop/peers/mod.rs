@@ -9,7 +9,7 @@ use relaybus_servers::{programs, run, tools};
 use serde_json::Value;
 use tokio::io::AsyncWriteExt;
 
-use crate::place::{PATIENCE, Place};
+use crate::place::{Place, WAIT_TIMEOUT};
 
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Peer {
@@ -127,7 +127,7 @@ pub(crate) async fn output(command: Command, input: &str) -> String {
         .write_all(input.as_bytes())
         .await
         .unwrap();
-    let output = tokio::time::timeout(PATIENCE, child.wait_with_output())
+    let output = tokio::time::timeout(WAIT_TIMEOUT, child.wait_with_output())
         .await
         .unwrap()
         .unwrap();

@@ -15,7 +15,7 @@ use relaybus_servers::nats::Version;
 use relaybus_transports::nats::NatsTransport;
 use serde_json::{Value, json};
 
-use crate::kit::{ONE_NODE, PATIENCE, STREAM, SUBJECT, Setup, Site, send_numbers, until};
+use crate::kit::{ONE_NODE, STREAM, SUBJECT, Setup, Site, WAIT_TIMEOUT, send_numbers, until};
 use crate::service::Database;
 
 #[tokio::test(flavor = "multi_thread")]
@@ -64,7 +64,7 @@ async fn a_busy_member_writes_its_position_at_most_once_a_second() {
     let (store, member) = join(&site, Store::default()).await;
     let mut sent = 0;
     while store.writes.load(SeqCst) < 4 {
-        assert!(began.elapsed() < PATIENCE, "the member does not write");
+        assert!(began.elapsed() < WAIT_TIMEOUT, "the member does not write");
         send_numbers(&member, sent..sent + 1).await;
         sent += 1;
     }

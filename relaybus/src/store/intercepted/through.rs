@@ -369,7 +369,9 @@ impl<I: Interceptor> AdminStore for Through<I> {
         key: &'a OrderingKey,
         after: Option<&'a str>,
     ) -> Answer<'a, Page<EventId>> {
-        self.call(Part::Admin, "ids_of_key", move |inner| inner.admin.ids_of_key(key, after))
+        self.call(Part::Admin, "ids_of_key", move |inner| {
+            inner.admin.ids_of_key(key, after)
+        })
     }
 
     fn lists_newest_first(&self) -> bool {

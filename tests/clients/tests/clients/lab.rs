@@ -16,7 +16,7 @@ use relaybus_tests::database::TestDatabase;
 use sqlx_0_9::AssertSqlSafe;
 use sqlx_0_9::postgres::PgConnectOptions;
 
-const PATIENCE: Duration = Duration::from_secs(60);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
 /// SQL that records the id of each transaction that completes a delivery.
 const COMPLETIONS: &str = "CREATE TABLE completions (tx bigint);
     CREATE FUNCTION record() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN INSERT INTO completions VALUES (txid_current()); RETURN NULL; END';
@@ -177,7 +177,10 @@ impl<C: Client> Lab<C> {
             if found == wanted {
                 return;
             }
-            assert!(started.elapsed() < PATIENCE, "`{query}` stays at {found}");
+            assert!(
+                started.elapsed() < WAIT_TIMEOUT,
+                "`{query}` stays at {found}"
+            );
             // sleep: the server has no notification for this.
             tokio::time::sleep(Duration::from_millis(10)).await;
         }

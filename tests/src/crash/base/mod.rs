@@ -52,7 +52,7 @@ pub trait Base: EventStore + Sized {
     type Server: Send;
     /// The time limit from a worker's death until its deliveries start elsewhere, if no other fault intervenes. It also
     /// limits [`Self::longest_dead_session`]. `None` disables both checks.
-    const LONGEST_TAKEOVER: Option<Duration>;
+    const MAX_TAKEOVER: Option<Duration>;
     /// Length of a worker's lease.
     const LEASE: Duration = super::LEASE;
     /// Poll interval of a worker.

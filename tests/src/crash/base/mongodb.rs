@@ -130,7 +130,7 @@ impl Base for MongoStore {
     const NAME: &'static str = "mongodb";
     type Connection = ClientSession;
     type Server = Server;
-    const LONGEST_TAKEOVER: Option<Duration> = None;
+    const MAX_TAKEOVER: Option<Duration> = None;
     // The store's commands time out after a third of the lease. Use a longer lease, because up to three MongoDB servers
     // slow this machine down.
     const LEASE: Duration = Duration::from_secs(4);

@@ -49,7 +49,7 @@ impl Base for PostgresStore {
     const NAME: &'static str = "postgres";
     type Connection = PgConnection;
     type Server = Server;
-    const LONGEST_TAKEOVER: Option<Duration> = Some(Duration::from_millis(
+    const MAX_TAKEOVER: Option<Duration> = Some(Duration::from_millis(
         (LEASE.as_millis() + POLL.as_millis() + MARGIN.as_millis() + SLOWNESS.as_millis()) as u64,
     ));
 

@@ -31,7 +31,7 @@ impl Base for SqliteStore {
     const NAME: &'static str = "sqlite";
     type Connection = SqliteConnection;
     type Server = ();
-    const LONGEST_TAKEOVER: Option<Duration> = None;
+    const MAX_TAKEOVER: Option<Duration> = None;
 
     async fn create(folder: &Path, _: &Settings) -> Result<(), BoxError> {
         let mut connection = connect(folder).await?;

@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use super::broker::{Broker, Result};
 use super::plan::{LEDGER, PAYMENTS};
-use super::run::{PATIENCE, Run, pause};
+use super::run::{Run, WAIT_TIMEOUT, delay};
 
 /// An outage outlasts both the send timeout and a consumer's session timeout.
 const OUTAGE: Duration = Duration::from_secs(5);
@@ -46,7 +46,7 @@ impl<B: Broker> Run<B> {
             Harm::AnswersLost => {
                 self.broker.proxy().stall_answers();
                 self.publish(portion).await?;
-                pause(OUTAGE / 10).await;
+                delay(OUTAGE / 10).await;
                 self.broker.proxy().cut();
                 self.broker.proxy().resume();
             }
@@ -58,7 +58,7 @@ impl<B: Broker> Run<B> {
             Harm::Alarm => {
                 self.broker.raise_alarm()?;
                 self.publish(portion).await?;
-                pause(OUTAGE / 2).await;
+                delay(OUTAGE / 2).await;
                 self.broker.clear_alarm()?;
             }
             Harm::Deployed(service) => {
@@ -72,28 +72,28 @@ impl<B: Broker> Run<B> {
                 for member in 0..self.members.len() {
                     self.publish(portion / 4).await?;
                     self.members[member].1.restart()?;
-                    pause(OUTAGE / 3).await;
+                    delay(OUTAGE / 3).await;
                 }
             }
             Harm::Forbidden => {
                 self.broker.forbid()?;
                 self.publish(portion).await?;
-                pause(OUTAGE / 2).await;
+                delay(OUTAGE / 2).await;
                 self.broker.allow()?;
             }
             Harm::DestinationDeleted(service) => {
                 self.until_settled().await?;
                 self.broker.delete(service).await?;
                 // Give the consumers and producers time to notice the deletion.
-                pause(OUTAGE / 2).await;
+                delay(OUTAGE / 2).await;
                 self.publish(portion).await?;
-                pause(OUTAGE / 2).await;
+                delay(OUTAGE / 2).await;
                 self.broker.recreate(service).await?;
             }
             Harm::BrokerFrozen => {
                 self.broker.process().freeze()?;
                 self.publish(portion).await?;
-                pause(OUTAGE).await;
+                delay(OUTAGE).await;
                 self.broker.process().thaw()?;
             }
             Harm::BrokerKilled => {
@@ -107,13 +107,13 @@ impl<B: Broker> Run<B> {
 
     async fn replace_the_dead(&mut self) -> Result {
         let began = Instant::now();
-        while began.elapsed() < PATIENCE {
+        while began.elapsed() < WAIT_TIMEOUT {
             for (_, member) in &mut self.members {
                 if !member.is_running() {
                     return Ok(member.restart()?);
                 }
             }
-            pause(Duration::from_millis(20)).await;
+            delay(Duration::from_millis(20)).await;
         }
         Err(self.failure("no member has stored a message").await?.into())
     }

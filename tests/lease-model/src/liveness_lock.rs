@@ -18,7 +18,7 @@ use crate::work::{lapse, send};
 /// The number of lock keys available to each worker.
 const KEYS: u8 = 8;
 /// The maximum number of `halt` calls per session. More would exhaust the model's statement sequence numbers.
-const MOST_HALTS: u8 = 3;
+const MAX_HALTS: u8 = 3;
 /// How many statement sequence numbers a session can use between two calls of `halt`.
 pub(crate) const GROUP: u8 = 32;
 
@@ -162,7 +162,7 @@ pub(crate) fn halt(config: &Config, state: &mut State, worker: usize, victim: Ow
         || row.expired
         || row.lock != Lock::None
         || victim == me
-        || row.turn / GROUP == MOST_HALTS
+        || row.turn / GROUP == MAX_HALTS
     {
         return None;
     }
