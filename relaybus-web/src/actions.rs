@@ -9,8 +9,8 @@ use tokio::sync::oneshot;
 
 use crate::request::{AuthorizedRequest, ROWS};
 
-/// How long a page waits for a backfill to finish before it shows the progress instead.
-const BACKFILL_WAIT: Duration = Duration::from_secs(1);
+/// How long a page waits for an action that scans the store before it shows the progress instead.
+const SCAN_WAIT: Duration = Duration::from_secs(1);
 
 pub(crate) enum Operation {
     Begin(Box<Plan>, String),
@@ -36,7 +36,12 @@ pub(crate) async fn plan(request: &AuthorizedRequest, action: Action) -> Result<
     request.admin.plan(action).await
 }
 
-/// Does the same as [`act`], but returns the unfinished record of a backfill that takes long. The backfill continues.
+/// Whether the action reads all stored events, which can take minutes.
+pub(crate) fn scans(action: &Action) -> bool {
+    matches!(action, Action::Backfill { .. } | Action::EraseKey { .. })
+}
+
+/// Does the same as [`act`], but returns the unfinished record of a scan that takes long. The scan continues.
 pub(crate) async fn act_for_page(
     request: &AuthorizedRequest,
     operation: Operation,
@@ -47,11 +52,11 @@ pub(crate) async fn act_for_page(
         Operation::Abandon(_) => return act(request, operation).await,
     };
     let mut done = std::pin::pin!(act(request, operation));
-    if !matches!(action, Action::Backfill { .. }) {
+    if !scans(&action) {
         return done.await;
     }
     loop {
-        if let Ok(result) = tokio::time::timeout(BACKFILL_WAIT, &mut done).await {
+        if let Ok(result) = tokio::time::timeout(SCAN_WAIT, &mut done).await {
             return result;
         }
         let recent: Vec<ActionRecord> = request.admin.actions(None, ROWS).await?;

@@ -83,6 +83,7 @@ async fn answer(request: &AuthorizedRequest) -> Answer {
             json(admin.errors(handler.as_ref(), first..first + KINDS).await?)
         }
         "keys" => json(admin.held_keys(handler.as_ref(), after, ROWS).await?),
+        "timeline" => json(admin.timeline(&request.needed_key().await?, after).await?),
         "timers" => json(admin.timers(after, ROWS).await?),
         "recurring" => json(admin.recurring().await?),
         "subscriptions" => {

@@ -10,7 +10,7 @@ pub fn metrics<S: Clone + Send + Sync + 'static>(
         let text = prometheus::TextEncoder::new().encode_to_string(&registry.gather());
         (
             [("content-type", prometheus::TEXT_FORMAT)],
-            text.map_err(|_| StatusCode::INTERNAL_SERVER_ERROR),
+            text.map_err(|_| axum::http::StatusCode::INTERNAL_SERVER_ERROR),
         )
     });
     axum::Router::new().route("/metrics", page)

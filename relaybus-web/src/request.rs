@@ -149,6 +149,10 @@ impl AuthorizedRequest {
         key.map(Some).ok_or_else(|| unreadable(KEY_OF))
     }
 
+    pub(crate) async fn needed_key(&self) -> Result<OrderingKey> {
+        self.key().await?.ok_or_else(|| unreadable("key"))
+    }
+
     /// A parameter that names a known handler.
     pub(crate) async fn handler(&self, name: &str) -> Result<Option<HandlerId>> {
         let Some(handler) = self
@@ -234,6 +238,12 @@ impl AuthorizedRequest {
         let (name, key) = key_parameter(Some(key), Some(id.event_id()));
         let list: Link = self.to("/deliveries").with("handler", id.handler());
         list.with(name, key)
+    }
+
+    /// Another page for the key that this request names.
+    pub(crate) fn for_same_key(&self, path: &str) -> Link {
+        let with = |link: Link, name| link.with(name, self.text(name).unwrap_or_default());
+        ["key", KEY_OF].into_iter().fold(self.to(path), with)
     }
 
     pub(crate) fn to_delivery(&self, id: &DeliveryId) -> Link {

@@ -18,7 +18,6 @@ mod subscriptions;
 mod timers;
 
 use std::net::SocketAddr;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::SeqCst};
 use std::time::Duration;
 
@@ -29,8 +28,7 @@ use axum::{Extension, Router};
 use base64::prelude::{BASE64_URL_SAFE_NO_PAD, Engine};
 use relaybus::admin::{Actor, Admin, Level};
 use relaybus::clock::Timestamp;
-use relaybus::memory::{Memory, MemoryTransaction};
-use relaybus::store::{EventStore, Intercepted, Interceptor, Outbox};
+use relaybus::store::{Intercepted, Interceptor, Outbox};
 use relaybus::{Envelope, Error, Event, Handler, MemoryStore, RelayBus};
 use relaybus_web::{Access, Dashboard};
 use tower::ServiceExt;
@@ -44,7 +42,7 @@ const PAUSE: &str = r#"{"do":"pause","handler":"mail"}"#;
 /// The dashboard's read-only paths, separated by spaces. The first is the overview, whose path is
 /// empty.
 const READABLE: &str = " /handlers /handlers?id=mail&span=90d /figures /deliveries?status=dead /delivery?id=mail%23e-1 \
-    /dead /dead?handler=mail /keys /workers /find?q=e-1 /actions /save /api/v1/overview /api/v1/figures /api/v1/keys \
+    /dead /dead?handler=mail /keys /timeline?key=k /api/v1/timeline?key=k /workers /find?q=e-1 /actions /save /api/v1/overview /api/v1/figures /api/v1/keys \
     /api/v1/deliveries?status=dead /api/v1/delivery?id=mail%23e-1 /api/v1/errors /api/v1/actions /api/v1/find?q=e-1 \
     /subscriptions /api/v1/subscriptions /timers /api/v1/timers";
 

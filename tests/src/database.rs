@@ -142,28 +142,7 @@ impl TestDatabase {
         let mut rows: Vec<String> = Vec::new();
         match &self.kind {
             Kind::Memory(store) => {
-                let bus = relaybus::RelayBus::builder(store.clone()).build().unwrap();
-                let events = bus
-                    .list_events(&relaybus::store::EventQuery::all().limit(1_000))
-                    .await
-                    .unwrap();
-                let deliveries = bus
-                    .list_deliveries(&relaybus::store::DeliveryQuery::all().limit(1_000))
-                    .await
-                    .unwrap();
-                assert!(events.next.is_none() && deliveries.next.is_none());
-                rows.extend(
-                    events
-                        .events
-                        .iter()
-                        .map(|one| format!("{} {}", one.payload.as_str(), one.headers.as_json())),
-                );
-                rows.extend(
-                    deliveries
-                        .deliveries
-                        .into_iter()
-                        .filter_map(|one| one.last_error),
-                );
+                rows = dump_memory(store).await;
             }
             Kind::Sqlite => {
                 let mut connection = sqlx::SqliteConnection::connect(&self.address)
@@ -232,6 +211,33 @@ impl TestDatabase {
         }
         open(&self.address, &self.name, options).await.unwrap()
     }
+}
+
+async fn dump_memory(store: &relaybus::MemoryStore) -> Vec<String> {
+    let mut rows: Vec<String> = Vec::new();
+    let bus = relaybus::RelayBus::builder(store.clone()).build().unwrap();
+    let events = bus
+        .list_events(&relaybus::store::EventQuery::all().limit(1_000))
+        .await
+        .unwrap();
+    let deliveries = bus
+        .list_deliveries(&relaybus::store::DeliveryQuery::all().limit(1_000))
+        .await
+        .unwrap();
+    assert!(events.next.is_none() && deliveries.next.is_none());
+    rows.extend(
+        events
+            .events
+            .iter()
+            .map(|one| format!("{} {}", one.payload.as_str(), one.headers.as_json())),
+    );
+    rows.extend(
+        deliveries
+            .deliveries
+            .into_iter()
+            .filter_map(|one| one.last_error),
+    );
+    rows
 }
 
 impl Drop for TestDatabase {

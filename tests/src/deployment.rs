@@ -11,11 +11,8 @@ use std::time::Duration;
 use relaybus::clock::Timestamp;
 use relaybus::recurring::{CatchUp, Recurring, cron};
 use relaybus::store::operate::AdminStore;
-use relaybus::store::{AnyFamily, AnyStore, EventStore, Intercepted, Interceptor, Outbox};
-use relaybus::{
-    AnyTransaction, Backfill, BoxError, DispatcherOptions, Envelope, Event, Handler, RelayBus,
-    Result,
-};
+use relaybus::store::{AnyStore, EventStore, Intercepted, Interceptor, Outbox};
+use relaybus::{Backfill, BoxError, DispatcherOptions, Envelope, Event, Handler, RelayBus, Result};
 use rustix::process::{Signal, getpid, kill_process};
 use serde::{Deserialize, Serialize};
 

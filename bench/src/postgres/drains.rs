@@ -74,7 +74,10 @@ impl Drain {
             .await?
             .try_get(0)?;
         watch.close().await?;
-        relaybus::store::Backend::close(bus.store()).await?;
+        relaybus::store::EventStore::parts(bus.store())
+            .backend
+            .close()
+            .await?;
         if left > 0 {
             return Err(format!("{left} deliveries were not handled: {self:?}").into());
         }

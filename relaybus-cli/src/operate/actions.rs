@@ -74,23 +74,18 @@ pub(super) async fn run(
         ActionCommand::Backfill(deed) => {
             let (handler, now) = (deed.on.handler, admin.now().await?);
             let since = deed.on.since.map(|since| since.start(now)).transpose()?;
-            (
-                Action::Backfill { handler, since },
-                deed.consent,
-                deed.reason,
-            )
+            let action = Action::Backfill { handler, since };
+            (action, deed.consent, deed.reason)
         }
         ActionCommand::EndSession(deed) => {
             let session = deed.on.session;
             (Action::EndSession { session }, deed.consent, deed.reason)
         }
         ActionCommand::ClearRetention(deed) => {
-            let setting = deed.on.setting;
-            (
-                Action::ClearRetention { setting },
-                deed.consent,
-                deed.reason,
-            )
+            let action = Action::ClearRetention {
+                setting: deed.on.setting,
+            };
+            (action, deed.consent, deed.reason)
         }
         ActionCommand::Erase(deed) => (Action::erase_key(deed.on.key), deed.consent, deed.reason),
         ActionCommand::Purge(deed) => {

@@ -70,3 +70,27 @@ fn spread_and_paused_keys_are_named_on_postgres() {
 fn spread_and_paused_keys_are_named_on_mongodb() {
     spread_and_paused_keys_are_named(&evening_in(&TestDatabase::mongodb()));
 }
+
+#[test]
+fn a_key_is_listed_and_erased() {
+    let evening = Evening::on_sqlite();
+    publish(&evening, "c-17", 2);
+    until_printed(&evening, "relaybus timeline c-17", "billing.invoice dead: ");
+    until_printed(
+        &evening,
+        "relaybus timeline c-17 | grep -c 'invoice  dead'",
+        "2 ",
+    );
+    let done: String = evening.sh(0, "relaybus erase c-17 --yes --reason 'ticket 4711'");
+    assert!(done.contains("2 events erased"), "{done}");
+    let listed: String = evening.sh(0, "relaybus timeline c-17");
+    assert_eq!(
+        (listed.matches(" erased").count(), listed.contains("dead")),
+        (2, false)
+    );
+    assert!(
+        evening
+            .sh(1, "relaybus timeline c-71")
+            .contains("No stored event")
+    );
+}

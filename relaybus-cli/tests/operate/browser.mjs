@@ -107,7 +107,8 @@ async function look() {
     "/plan?from=search.reindex&to=search.index", "/plan?dead=0s", "/find?q=nowhere",
     "/subscriptions", "/handlers?id=legacy.export", "/plan?backfill=legacy.export&since=7d",
     "/deliveries?status=retrying&handler=crm.sync", "/dead?handler=billing.invoice",
-    "/deliveries", "/deliveries?status=retrying", "/deliveries?status=dead", "/handlers?id=reminders.send", "/timers"];
+    "/deliveries", "/deliveries?status=retrying", "/deliveries?status=dead", "/handlers?id=reminders.send", "/timers",
+    "/timeline?key=customer-8841", `/timeline?key=${encodeURIComponent(hostile)}`];
   const error = "contact is locked by import 5512";
   const essentials = {
     "": ["leap_day_reminders", "30 2 29 2 *", "America/Los_Angeles", "northwind_traders"],
@@ -115,6 +116,7 @@ async function look() {
     "/deliveries?status=dead": ["503 Service Unavailable", "billing.invoice"],
     "/keys": [error, "customer-8841", "crm.sync"],
     "/find?q=customer-8841": ["customer.updated.v1"],
+    "/timeline?key=customer-8841": [error, "customer.updated.v1", "crm.sync", "Erase"],
     "/timers": ["trial:account-7", "trial.ending.v1", "Cancel timer"],
     "/actions": ["maria", "waiting for the import"],
   };

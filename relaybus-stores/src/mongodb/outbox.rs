@@ -81,7 +81,7 @@ impl StoreSession for OpenSession {
     fn turn<'a>(&'a mut self, request: &'a TurnRequest<'a>) -> Answer<'a, Turn> {
         Box::pin(async move {
             let turn = self.sessions.turn(&mut self.session, request).await;
-            self.sessions.track_session_loss(&mut self.session, turn)
+            self.sessions.track_session_loss(&self.session, turn)
         })
     }
 

@@ -22,7 +22,6 @@ use crate::kit::*;
 /// A session that sends heartbeats and claims for the handler `plain`. `start` must be the real time, because the
 /// server checks reservations against the server clock.
 struct Beating {
-    store: Arc<MongoStore>,
     session: Box<dyn StoreSession>,
     start: Timestamp,
 }
@@ -34,12 +33,7 @@ impl Beating {
         request.sweep_interval = Some(Duration::from_secs(1));
         let session: Box<dyn StoreSession> =
             store.parts().outbox.open_session(&request).await.unwrap();
-        let store: Arc<MongoStore> = store.clone();
-        Self {
-            store,
-            session,
-            start,
-        }
+        Self { session, start }
     }
 
     fn at(&self, second: u64) -> Timestamp {

@@ -134,6 +134,7 @@ async fn no_session_opens_without_the_lane_ownership_index() {
             .outbox
             .open_session(&request)
             .await
+            .map(drop)
             .unwrap_err(),
         "`own`",
     );

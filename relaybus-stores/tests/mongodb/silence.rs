@@ -24,7 +24,6 @@ use crate::proxy::Fault;
 
 /// A session of the handlers `plain` and `tx`, which sweeps when the test says so.
 pub struct Sweeper {
-    store: Arc<MongoStore>,
     pub session: Box<dyn StoreSession>,
 }
 
@@ -57,7 +56,6 @@ impl Sweeper {
         request.sweep_interval = interval.map(Duration::from_secs);
         request.transactional = transactional.iter().copied().map(handler).collect();
         Self {
-            store: store.clone(),
             session: store.parts().outbox.open_session(&request).await.unwrap(),
         }
     }

@@ -184,7 +184,7 @@ type OneConnection = Intercepted<PostgresStore, Watchdog>;
 
 /// Panics if a publish would need a second connection. If the `bool` is true, `server_time` is
 /// allowed, because `publish_detached` calls it before taking a connection.
-struct Watchdog(bool);
+struct Watchdog(bool, PostgresStore);
 
 impl Interceptor for Watchdog {
     const KEEPS_CLOCK: bool = true;
@@ -249,7 +249,7 @@ impl Form {
                 .await
                 .map(drop),
             ("sqlx", _) => {
-                let mut tx = bus.store().0.pool().begin().await.unwrap();
+                let mut tx = bus.store().1.pool().begin().await.unwrap();
                 through!(&mut tx)?;
                 tx.commit().await.unwrap();
                 Ok(())
@@ -277,9 +277,10 @@ async fn no_form_of_publishing_or_cancelling_needs_a_second_connection() {
         let store = PostgresStore::with_options(pooled)
             .schema(&schema.name)
             .timers(true);
+        let store: PostgresStore = store.build().unwrap();
         RelayBus::builder(OneConnection::new(
-            store.build().unwrap(),
-            Watchdog(place == "detached"),
+            store.clone(),
+            Watchdog(place == "detached", store),
         ))
         .build()
         .unwrap()
@@ -301,7 +302,7 @@ async fn no_form_of_publishing_or_cancelling_needs_a_second_connection() {
                     "form {number}, {place}: {result:?}"
                 );
             }
-            new.store().0.parts().backend.close().await.unwrap();
+            new.store().1.parts().backend.close().await.unwrap();
         }
     }
 }

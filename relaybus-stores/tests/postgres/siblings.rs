@@ -33,7 +33,7 @@ async fn one_of(sessions: usize, store: &PostgresStore, owner: &str) -> Box<dyn 
 }
 
 /// Runs a sweep, and returns the number of runs that it claimed.
-async fn sweep(store: &PostgresStore, session: &mut dyn StoreSession) -> usize {
+async fn sweep(session: &mut Box<dyn StoreSession>) -> usize {
     let slots = [HandlerSlots::new(handler("h"), EVENTS)];
     let mut request = TurnRequest::new(at(2)).claiming(ClaimRequest::new(&slots, EVENTS, 1));
     request.sweep = true;
@@ -52,10 +52,10 @@ async fn two_sessions_each_own_their_share_of_lanes_at_their_first_claim() {
     let schema = Schema::new();
     let store = filled(&schema).await;
     let mut first = one_of(2, &store, "first").await;
-    let share = sweep(&store, &mut first).await;
+    let share = sweep(&mut first).await;
     assert!((60..140).contains(&share), "{share}");
     let mut second = one_of(2, &store, "second").await;
-    assert_eq!(sweep(&store, &mut second).await, EVENTS - share);
+    assert_eq!(sweep(&mut second).await, EVENTS - share);
     store.parts().backend.close().await.unwrap();
 }
 
@@ -64,8 +64,8 @@ async fn lanes_reserved_for_an_unopened_session_become_available_after_one_sweep
     let schema = Schema::new();
     let store = filled(&schema).await;
     let mut only = one_of(2, &store, "only").await;
-    let share = sweep(&store, &mut only).await;
-    assert_eq!(sweep(&store, &mut only).await, EVENTS - share);
+    let share = sweep(&mut only).await;
+    assert_eq!(sweep(&mut only).await, EVENTS - share);
     store.parts().backend.close().await.unwrap();
 }
 
@@ -83,7 +83,7 @@ async fn no_lane_moves_after_three_sessions_start() {
     let at_start: i64 = lane_changes(&schema).await;
     // The last session has the fewest lanes, so it sweeps first and could ask the others for one.
     for session in sessions.iter_mut().rev() {
-        sweep(&store, session).await;
+        sweep(session).await;
     }
     assert_eq!(lane_changes(&schema).await, at_start);
     store.parts().backend.close().await.unwrap();

@@ -388,7 +388,6 @@ async fn recording_a_failure_again_after_a_cancelled_call_counts_one_attempt() {
             error: "{}".to_owned(),
         };
         let settlements = [Settlement::new(delivery.lease.clone(), verdict)];
-        let store = worker.store.clone();
         drop_after(polls, worker.session.settle(&settlements, at(0))).await;
         let again = worker.session.settle(&settlements, at(0)).await.unwrap();
         assert!(

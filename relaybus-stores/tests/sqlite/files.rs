@@ -436,6 +436,7 @@ async fn opening_a_session_before_setup_fails_with_instructions() {
         .outbox
         .open_session(&request)
         .await
+        .map(drop)
         .expect_err("there is no file yet");
     assert_eq!(error.code(), "RELAYBUS_CONFIGURATION", "{error}");
     assert!(

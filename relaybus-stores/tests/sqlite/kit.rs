@@ -124,7 +124,6 @@ pub(crate) fn raise_open_file_limit() {
 /// A session that a test drives. Unlike the contract's worker, it neither renews nor sweeps in an ordinary dispatch
 /// cycle, so tests can count the cost of one cycle.
 pub(crate) struct Worker {
-    pub(crate) store: SqliteStore,
     pub(crate) session: Box<dyn StoreSession>,
     slots: Vec<HandlerSlots>,
 }
@@ -134,7 +133,6 @@ impl Worker {
         let request = SessionRequest::new("worker", vec![handler("h")], LEASE, now);
         let session = store.parts().outbox.open_session(&request).await.unwrap();
         Self {
-            store: store.clone(),
             session,
             slots: vec![HandlerSlots::new(handler("h"), 1_000)],
         }

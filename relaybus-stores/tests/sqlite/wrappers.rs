@@ -2,9 +2,9 @@
 
 use std::sync::Mutex;
 
-use relaybus::store::{EventStore, Intercepted, Interceptor, Part};
-use relaybus::{Event, RelayBus, Result, consumer, handlers};
-use relaybus_stores::sqlite::{Sqlite, SqliteStore, SqliteTransaction};
+use relaybus::store::{Intercepted, Interceptor, Part};
+use relaybus::{Event, RelayBus, consumer, handlers};
+use relaybus_stores::sqlite::SqliteTransaction;
 
 use crate::kit::Fixture;
 

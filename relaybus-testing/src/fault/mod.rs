@@ -33,8 +33,7 @@ use std::sync::Arc;
 use relaybus::store::subscriptions::Versioned;
 use relaybus::store::timers::{StoredTimer, TimerFound, TimerWrite};
 use relaybus::store::{
-    AppendBatch, Appended, Completed, Family, Parts, Run, SessionRequest, Settled, Settlement,
-    TransactionOptions, Turn, TurnRequest, Verdict,
+    AppendBatch, Appended, Completed, Family, Parts, Settled, TransactionOptions,
 };
 use relaybus::{Result, clock::Timestamp, store::EventStore};
 

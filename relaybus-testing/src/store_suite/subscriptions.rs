@@ -4,7 +4,7 @@ use relaybus::Error;
 use relaybus::clock::Timestamp;
 use relaybus::event::{EventId, EventType};
 use relaybus::store::operate::{Change, Listing, Step};
-use relaybus::store::subscriptions::{Subscription, SubscriptionStore};
+use relaybus::store::subscriptions::Subscription;
 use relaybus::store::{AppendBatch, DeliveryQuery, EventStore, HandleOf, StoreTransaction};
 
 use super::StoreFactory;

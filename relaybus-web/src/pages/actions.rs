@@ -105,7 +105,7 @@ async fn outcome(
     };
     Ok(html! {
         div.card.body id="done" {
-            h2 { (record.outcome) } (backfill_progress(record, now)) (trial)
+            h2 { (record.outcome) } (scan_progress(record, now)) (trial)
             @if !links.0.is_empty() { div.row.after { (links) } }
         }
     })
@@ -194,7 +194,7 @@ pub(super) async fn record(request: &AuthorizedRequest, overview: &Overview) -> 
             },
             html! {
                 (record.outcome)
-                (backfill_progress(record, now))
+                (scan_progress(record, now))
                 @if let Some(name) = &record.continued_by { div.muted { "continued by " (name) } }
                 @if !record.is_finished && request.may_act() {
                     " " a.btn.small href=(request.to("/plan").with("continue", record.number)) { "Continue…" }
@@ -219,9 +219,9 @@ pub(super) async fn record(request: &AuthorizedRequest, overview: &Overview) -> 
         .lead(html! { "The audit log: who ran each admin action, and why." }))
 }
 
-/// Shows whether an unfinished backfill still makes progress. Its outcome has the counts.
-fn backfill_progress(record: &ActionRecord, now: Timestamp) -> Markup {
-    if record.is_finished || !matches!(record.action, Action::Backfill { .. }) {
+/// Shows whether an unfinished scan still makes progress. Its outcome has the counts.
+fn scan_progress(record: &ActionRecord, now: Timestamp) -> Markup {
+    if record.is_finished || !actions::scans(&record.action) {
         return html! {};
     }
     let label: Markup = if now.since(record.updated_at) < INTERRUPTED_AFTER {

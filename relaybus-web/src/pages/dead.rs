@@ -14,7 +14,7 @@ use crate::site::KINDS;
 use crate::view::charts::spark;
 use crate::view::frame::Page;
 use crate::view::icons;
-use crate::view::parts::{empty, more, or_dash, pills, short};
+use crate::view::parts::{empty, key_link, more, or_dash, pills, short};
 use crate::view::tables::{cell, error_of, table};
 
 /// How many recent admin actions are searched for a trial requeue.
@@ -140,7 +140,7 @@ fn examples(request: &AuthorizedRequest, kind: &ErrorKind, now: Timestamp) -> Ma
     let rows = [&kind.newest].into_iter().chain(&kind.earlier).map(|one| {
         [
             html! { a.mono href=(request.to_delivery(&one.id)) { (short(one.id.event_id(), 36)) } (error_of(one)) },
-            html! { span.mono.soft { (short(or_dash(one.key.as_ref()), 30)) } },
+            key_link(request, one.key.as_ref(), Some(one.id.event_id()), 30),
             cell(or_dash(one.died_at.map(|at| time(at, now)))),
             cell(one.attempts),
         ]

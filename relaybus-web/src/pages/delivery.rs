@@ -11,7 +11,7 @@ use crate::request::{AuthorizedRequest, packed};
 use crate::view::frame::Page;
 use crate::view::icons;
 use crate::view::parts::{
-    allow_unknown, button, card, delivery_state, or_dash, prose, status_state,
+    allow_unknown, button, card, delivery_state, key_link, or_dash, prose, status_state,
 };
 use crate::view::payload::payload;
 use crate::view::tables::table;
@@ -172,7 +172,10 @@ fn facts(request: &AuthorizedRequest, found: &Explanation, event: &EventView) ->
         dl.body.facts {
             dt { "Handler" } dd.mono { a href=(request.to("/handlers").with("id", handler)) { (handler) } }
             @if let Some(key) = &event.key {
-                dt { "Key" } dd.mono { a href=(request.to_key(&found.id, key)) { (key) } }
+                dt { "Key" } dd {
+                    (key_link(request, Some(key), Some(&event.id), usize::MAX))
+                    " " a.btn.small href=(request.to_key(&found.id, key)) { "Unfinished deliveries" }
+                }
             }
             @if let Some(of) = &found.policy { (policy(of)) }
             dt { "Correlation" } dd.mono { (find(&event.correlation_id)) }

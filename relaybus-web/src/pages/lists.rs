@@ -14,7 +14,8 @@ use relaybus::clock::Timestamp;
 use crate::request::{AuthorizedRequest, KEY_OF, ROWS, SCAN_TIMEOUT};
 use crate::view::frame::Page;
 use crate::view::parts::{
-    Mood, button, card, choice, more, needs, or_dash, pills, short, slots, state, status_state,
+    Mood, button, card, choice, key_link, more, needs, or_dash, pills, short, slots, state,
+    status_state,
 };
 use crate::view::tables::{self, cell, error_of, table};
 
@@ -37,7 +38,7 @@ fn filter_form(request: &AuthorizedRequest) -> Markup {
     }
 }
 
-fn unfinished_scan() -> Markup {
+pub(super) fn unfinished_scan() -> Markup {
     html! { p.body.soft { "Nothing has matched so far, but the search is not finished. Continue on the next page." } }
 }
 
@@ -65,6 +66,7 @@ pub(super) async fn deliveries(request: &AuthorizedRequest) -> Result<Page> {
             (choice(request, "status", &statuses))
             (choice(request, "since", &[("", "any time"), ("1h", "last hour"), ("24h", "last day")]))
             (pills(request, &["handler", "key", KEY_OF, "type", "error", "message", "until"]))
+            @if query.key.is_some() { a.pill href=(request.for_same_key("/timeline")) { "Timeline of this key" } }
             @if has_actions && query.handler.is_none() {
                 @for id in handlers { a.pill href=(request.but("handler", id)) { "only " b { (id) } } }
             }
@@ -245,15 +247,16 @@ pub(super) async fn find(request: &AuthorizedRequest, overview: &Overview) -> Re
     let rows = found.events.iter().map(|event| {
         let ids: Vec<DeliveryId> = event.handlers.iter().map(|handler| DeliveryId::new(handler.clone(), event.id.clone())).collect();
         let status = |id: &DeliveryId| found.statuses.get(id).copied();
+        let key: Markup = key_link(request, event.key.as_ref(), Some(&event.id), 40);
         let open: Option<&DeliveryId> = ids.iter().min_by_key(|id| status(id) == Some(DeliveryStatus::Completed));
         [
             html! {
                 a.name href=[open.map(|id| request.to_delivery(id))] { (short(&event.id, 60)) } span.sub { (event.event_type) }
                 span.narrow.muted { (event.event_type) ", stored " (time(event.stored_at, now)) }
-                @if let Some(key) = &event.key { span.narrow.muted { "key " span.mono { (short(key, 40)) } } }
+                @if event.key.is_some() { span.narrow.muted { "key " (key) } }
             },
             html! { div.row { @for id in &ids { a.pill href=(request.to_delivery(id)) { (id.handler()) " " (status_state(status(id))) } } } },
-            html! { span.mono { (short(or_dash(event.key.as_ref()), 40)) } },
+            key,
             cell(time(event.stored_at, now)),
         ]
     });

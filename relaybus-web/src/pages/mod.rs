@@ -9,6 +9,7 @@ mod overview;
 mod rate_limits;
 mod recurring;
 mod subscriptions;
+mod timeline;
 mod timers;
 
 use maud::html;
@@ -19,7 +20,7 @@ use crate::reading::in_time;
 use crate::request::AuthorizedRequest;
 use crate::view::frame::Page;
 
-pub(crate) const PATHS: [&str; 13] = [
+pub(crate) const PATHS: [&str; 14] = [
     "/",
     "/handlers",
     "/subscriptions",
@@ -28,6 +29,7 @@ pub(crate) const PATHS: [&str; 13] = [
     "/delivery",
     "/dead",
     "/keys",
+    "/timeline",
     "/timers",
     "/workers",
     "/find",
@@ -45,6 +47,7 @@ pub(crate) async fn page(request: &AuthorizedRequest, overview: &Overview) -> Re
             "/delivery" => delivery::page(request).await?,
             "/dead" => dead::page(request, overview).await?,
             "/keys" => lists::keys(request, overview).await?,
+            "/timeline" => timeline::page(request, overview).await?,
             "/timers" => timers::page(request, overview).await?,
             "/workers" => lists::workers(request, overview).await?,
             "/find" => lists::find(request, overview).await?,

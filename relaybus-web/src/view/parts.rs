@@ -7,9 +7,10 @@ use relaybus::admin::{
     Action, Deliveries, Delivery, DeliveryId, DeliveryStatus, HandlerState, HandlerView, Need,
     NeedKind,
 };
+use relaybus::event::{EventId, OrderingKey};
 
 use super::icons;
-use crate::request::{ALLOW_UNKNOWN, AuthorizedRequest, MAX_ACTION_BYTES, packed};
+use crate::request::{ALLOW_UNKNOWN, AuthorizedRequest, MAX_ACTION_BYTES, key_parameter, packed};
 
 /// A state has a word and a shape, never a colour alone.
 #[derive(Clone, Copy)]
@@ -110,6 +111,19 @@ pub(crate) fn short(text: impl AsRef<str>, length: usize) -> String {
     text.char_indices()
         .nth(length)
         .map_or_else(|| text.to_owned(), |(end, _)| format!("{}…", &text[..end]))
+}
+
+/// A key, cut to `length`, as a link to its timeline. `event` has that key. Without it, a key that is too long for an address
+/// has no link.
+pub(crate) fn key_link(
+    request: &AuthorizedRequest,
+    key: Option<&OrderingKey>,
+    event: Option<&EventId>,
+    length: usize,
+) -> Markup {
+    let (name, value) = key_parameter(key, event);
+    let link = (!value.is_empty()).then(|| request.to("/timeline").with(name, value));
+    html! { a.mono href=[link] { (short(or_dash(key), length)) } }
 }
 
 /// A link to the plan of an action, for those who may act.

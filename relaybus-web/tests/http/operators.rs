@@ -221,3 +221,32 @@ async fn a_plan_never_cancels_to_another_site() {
         assert_eq!(before(&plan, ">Cancel<", "href"), "/ops");
     }
 }
+
+#[tokio::test]
+async fn a_key_leads_to_its_timeline_which_erases_it() {
+    let bus = ledger();
+    park(&bus, 0..2).await;
+    let router: Router = dashboard(bus.admin()).router();
+    let timeline: String = follow(&router, &page(&router, "/dead").await, "a1").await;
+    for shown in ["a1.0", "a1.2", "the account is closed", "pending"] {
+        assert!(timeline.contains(shown), "no `{shown}` in {timeline}");
+    }
+    assert!(!timeline.contains("a0.0"));
+    let viewed: String = ask(&router, "/timeline?key=a1", &[super::LOOK], "").await.1;
+    assert!(viewed.contains("a1.0") && !viewed.contains("Erase"));
+    let (status, ..) = ask(&router, "/timeline", &[TOKEN], "").await;
+    assert_eq!(status, 400);
+
+    let plan: String = follow(&router, &timeline, "Erase…").await;
+    let done: String = confirm(&router, &plan).await;
+    assert!(
+        done.contains("3 events erased, 3 deliveries deleted"),
+        "{done}"
+    );
+    let erased: String = page(&router, "/api/v1/timeline?key=a1").await;
+    assert_eq!(erased.matches(r#""isErased":true"#).count(), 3);
+    let other: String = page(&router, "/api/v1/timeline?key=a0").await;
+    assert_eq!(other.matches(r#""isErased":false"#).count(), 3);
+    let delivery: String = page(&router, "/delivery?id=ledger%23a1.1").await;
+    assert!(delivery.contains("relaybus erase"), "{delivery}");
+}

@@ -174,15 +174,7 @@ impl Admin {
     /// that the action has changed so far.
     async fn next_change(&self, progress: &mut Progress, changed: u64) -> Result<NextChange> {
         // An operator who confirmed an empty plan saw no warnings about rows that have appeared since.
-        let is_counted = !matches!(
-            progress.action,
-            Action::Purge {
-                completed: Some(_),
-                ..
-            } | Action::Backfill { .. }
-                | Action::EraseKey { .. }
-        );
-        if progress.planned == 0 && is_counted {
+        if progress.planned == 0 && is_counted(&progress.action) {
             return Ok(NextChange::One(NOTHING));
         }
         Ok(NextChange::One(match progress.action.clone() {
@@ -376,4 +368,13 @@ fn kept(text: &str) -> String {
         .filter(|c| *c != '\0')
         .take(MAX_TEXT_CHARS)
         .collect()
+}
+
+/// Whether a plan counts everything that the action will change.
+fn is_counted(action: &Action) -> bool {
+    match action {
+        Action::Purge { completed, .. } => completed.is_none(),
+        Action::Backfill { .. } | Action::EraseKey { .. } => false,
+        _ => true,
+    }
 }

@@ -255,11 +255,12 @@ impl Progress {
         }
     }
 
-    fn outcome(&self, record: &Record) -> String {
+    /// What the action has changed so far.
+    fn changes(&self, record: &Record) -> String {
         let count = number(record.count);
         let deliveries = |count: u64| counted(Count::Exact(count), "delivery", "deliveries");
         let removed = counted(Count::Exact(self.selected), "subscription", "subscriptions");
-        let mut done = match self.action {
+        match self.action {
             Action::Backfill { .. } => format!(
                 "{} added after scanning {}",
                 deliveries(record.count.saturating_sub(self.uncounted)),
@@ -307,7 +308,11 @@ impl Progress {
             Action::Pause(_) => "Paused".to_owned(),
             Action::Resume(_) => "Resumed".to_owned(),
             Action::EndSession { .. } => "The session has ended".to_owned(),
-        };
+        }
+    }
+
+    fn outcome(&self, record: &Record) -> String {
+        let mut done: String = self.changes(record);
         if self.skipped > 0 {
             let erased: String =
                 counted(Count::Exact(self.skipped), "erased event", "erased events");

@@ -97,7 +97,7 @@ impl Announcer {
             return Ok(cursors);
         }
         let (store, initial) = (
-            self.engine.admin_store()?,
+            self.engine.store.admin(),
             self.engine.asked_now().await?.before(LAGS[0]),
         );
         save_cursor(store, initial, Existing::Keep).await?;
@@ -114,7 +114,7 @@ impl Announcer {
 
     /// Announces the new deaths, and returns whether there were any.
     pub(super) async fn check(&self) -> Result<bool> {
-        let (store, mut cursors) = (self.engine.admin_store()?, self.cursors.lock().await);
+        let (store, mut cursors) = (self.engine.store.admin(), self.cursors.lock().await);
         let cursors: &mut Cursors = self.loaded(&mut cursors).await?;
         let now: Timestamp = self.engine.asked_now().await?;
         let groups: Vec<DeadGroup> = store.dead_groups(None, 1, MAX_ROWS).await?;
@@ -250,7 +250,7 @@ impl DeadLettered {
 
 fn original<'a>(engine: &'a Engine, id: &'a EventId) -> BoxFuture<'a, Result<Option<Envelope>>> {
     Box::pin(async move {
-        let stored = read_one(engine.admin_store()?, id).await?;
+        let stored = read_one(engine.store.admin(), id).await?;
         let Some(event) = stored
             .map(|one| one.envelope)
             .filter(|event| !is_erased(event))

@@ -12,8 +12,8 @@ use crate::error::Result;
 use crate::event::{EventId, EventType};
 use crate::reports::{ALWAYS, report};
 use crate::store::operate::bodies::each_event;
-use crate::store::operate::{AdminStore, Existing, ReportKind};
-use crate::store::{EventStore, NewEvent, stable_hash};
+use crate::store::operate::{Existing, ReportKind};
+use crate::store::{NewEvent, stable_hash};
 use crate::transport::memory::{InboxMemory, Presence};
 
 /// More than any store has, because there is one position per group and destination.

@@ -308,20 +308,7 @@ impl Lifecycle {
         let mut tasks: Vec<AbortOnDrop> = Vec::new();
         #[cfg(feature = "cron")]
         tasks.extend(self.start_schedules().await?);
-        if let Some(announcer) = self
-            .announcer
-            .clone()
-            .filter(|_| engine.options.dispatcher.enabled)
-        {
-            announcer.begin().await?;
-            let run = move |_| announcer.clone().run();
-            tasks.push(super::supervise::spawn(
-                engine,
-                "dead letter task",
-                Stage::Announce,
-                run,
-            ));
-        }
+        tasks.extend(self.start_announcer().await?);
         self.connect().await?;
         let dispatches = engine.options.dispatcher.enabled && !engine.handlers.by_id.is_empty();
         let mut watch = None;
@@ -370,6 +357,22 @@ impl Lifecycle {
             background: tasks,
             watch,
         })
+    }
+
+    async fn start_announcer(&self) -> Result<Option<AbortOnDrop>> {
+        let engine = &self.engine;
+        let (Some(announcer), true) = (self.announcer.clone(), engine.options.dispatcher.enabled)
+        else {
+            return Ok(None);
+        };
+        announcer.begin().await?;
+        let run = move |_| announcer.clone().run();
+        Ok(Some(super::supervise::spawn(
+            engine,
+            "dead letter task",
+            Stage::Announce,
+            run,
+        )))
     }
 
     /// Publishes the due ticks and timers, and returns the first error.

@@ -3,7 +3,7 @@
 use crate::engine::Engine;
 use crate::error::Result;
 use crate::store::operate::bodies::{BYTES_AT_ONCE, body_bytes, lacks_body, read_one};
-use crate::store::{EventPage, EventQuery, EventStore};
+use crate::store::{EventPage, EventQuery};
 
 impl Engine {
     pub(super) async fn list_events(&self, query: &EventQuery) -> Result<EventPage> {

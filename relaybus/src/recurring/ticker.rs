@@ -19,7 +19,6 @@ use crate::observe::Stage;
 use crate::panics::{guarded_sync, lock};
 use crate::publish::{Draft, Publish};
 use crate::reports::{self, MINUTE, RecurringSchedule};
-use crate::store::EventStore;
 use crate::store::operate::{AdminStore, Existing, Report, ReportKind};
 
 /// A running bus checks every minute, so a longer gap than this means an outage or a jump of the clock.

@@ -7,7 +7,6 @@ use std::sync::Arc;
 
 use relaybus::event::EventId;
 use relaybus::store::operate::{AdminStore, Answer, Change, Page, Record, Step};
-use relaybus::store::subscriptions::SubscriptionStore;
 use relaybus::store::timers::{StoredTimer, TimerFound, TimerQuery, TimerWrite};
 use relaybus::store::{
     AppendBatch, Appended, Backend, Capabilities, Completed, DeliveryId, EraseRequest, EventStore,

@@ -25,6 +25,13 @@ struct Uploaded {
     image: String,
 }
 
+/// Has no handler, so that all of its events can share a key.
+#[derive(Event, Serialize, Deserialize)]
+#[event("scan.archived.v1")]
+struct Archived {
+    image: String,
+}
+
 fn uploaded(number: usize, bytes: usize) -> Uploaded {
     Uploaded {
         customer: format!("c-{number}"),
@@ -59,6 +66,11 @@ pub(crate) async fn no_admin_read_takes_much_more_memory_than_an_export(database
         std::env::var("RELAYBUS_LETTER_BYTES").map_or(600_000, |bytes| bytes.parse().unwrap());
     for bytes in [large / 10, large] {
         for number in 0..LETTERS {
+            let image: String = "x".repeat(bytes);
+            bus.publish_detached(Archived { image })
+                .key("archive")
+                .await
+                .unwrap();
             bus.publish_detached(uploaded(bytes + number, bytes))
                 .await
                 .unwrap();
@@ -90,20 +102,7 @@ async fn compare_reads(bus: RelayBus) {
     get("/workers").await;
     let mut dead = Deliveries::default();
     dead.status = Some(DeliveryStatus::Dead);
-    let export = peak_of(async {
-        let (mut export, mut count) = (admin.export(dead.clone()), 0);
-        while let Some(batch) = export.next_batch().await.unwrap() {
-            let payloads = batch
-                .iter()
-                .map(|one| one.event.as_ref().unwrap().payload.as_ref());
-            count += payloads
-                .filter(|payload| payload.unwrap().ends_with("pixel \"}"))
-                .count();
-            serde_json::to_string(&batch).unwrap();
-        }
-        assert!(count >= LETTERS);
-    });
-    let export: u64 = export.await.unwrap();
+    let export: u64 = peak_of_export(&admin, &dead).await;
     println!("export: {export} MiB");
     let check = |what: &str, peak: u64| {
         println!("{what}: {peak} MiB");
@@ -144,10 +143,46 @@ async fn compare_reads(bus: RelayBus) {
             .unwrap();
     });
     check("plan", plan.await.unwrap());
+    let erasure = peak_of(async {
+        let action = Action::erase_key("archive".parse().unwrap());
+        let (plan, actor) = (
+            admin.plan(action).await.unwrap(),
+            relaybus::admin::Actor::new("maria"),
+        );
+        assert_eq!(
+            admin.act(plan, &actor, "").await.unwrap().count,
+            LETTERS as u64
+        );
+    });
     let delivery = format!("/delivery?id=scans%23{}", newest.unwrap().event_id());
-    for path in ["/", "/dead", "/keys", "/deliveries", &delivery] {
+    for path in [
+        "/",
+        "/dead",
+        "/keys",
+        "/deliveries",
+        "/timeline?key=archive",
+        &delivery,
+    ] {
         check(path, peak_of(get(path)).await.unwrap());
     }
+    check("erase", erasure.await.unwrap());
+}
+
+async fn peak_of_export(admin: &relaybus::admin::Admin, dead: &Deliveries) -> u64 {
+    let export = peak_of(async {
+        let (mut export, mut count) = (admin.export(dead.clone()), 0);
+        while let Some(batch) = export.next_batch().await.unwrap() {
+            let payloads = batch
+                .iter()
+                .map(|one| one.event.as_ref().unwrap().payload.as_ref());
+            count += payloads
+                .filter(|payload| payload.unwrap().ends_with("pixel \"}"))
+                .count();
+            serde_json::to_string(&batch).unwrap();
+        }
+        assert!(count >= LETTERS);
+    });
+    export.await.unwrap()
 }
 
 pub(crate) async fn an_id_adds_no_copy_of_a_large_event(database: &TestDatabase) {

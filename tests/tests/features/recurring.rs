@@ -6,10 +6,9 @@ use relaybus::bus::RelayBusBuilder;
 use relaybus::clock::Timestamp;
 use relaybus::recurring::{CatchUp, Cron, Recurring};
 use relaybus::store::{
-    AnyFamily, AnyStore, EventStore, Intercepted, Interceptor, Outbox, StoreSession, Turn,
-    TurnRequest,
+    AnyStore, EventStore, Intercepted, Interceptor, Outbox, StoreSession, Turn, TurnRequest,
 };
-use relaybus::{AnyTransaction, Error, Event, Handler, RelayBus, Result};
+use relaybus::{Error, Event, Handler, RelayBus, Result};
 use relaybus_testing::published;
 use relaybus_tests::database::TestDatabase;
 use relaybus_tests::deployment::{Opened, closed, opened};

@@ -7,11 +7,9 @@ use std::time::Duration;
 
 use relaybus::bus::{RelayBusBuilder, RetainPayloads, RetentionOptions};
 use relaybus::clock::Timestamp;
-use relaybus::store::timers::{StoredTimer, TimerQuery};
-use relaybus::store::{AnyFamily, AnyStore, EventStore, Intercepted, Interceptor, Part};
-use relaybus::{
-    AnyTransaction, DispatcherOptions, Envelope, Error, Event, Handler, RelayBus, Result, Route,
-};
+use relaybus::store::timers::TimerQuery;
+use relaybus::store::{AnyStore, EventStore, Intercepted, Interceptor, Part};
+use relaybus::{DispatcherOptions, Envelope, Error, Event, Handler, RelayBus, Result, Route};
 use relaybus_testing::{FakeClock, InMemoryTransport};
 use relaybus_tests::database::{StoreOptions, TestDatabase};
 use serde::{Deserialize, Serialize};

@@ -36,22 +36,11 @@ impl Publisher {
         ids.dedup();
         let ids = ids.into_iter().map(|id| Some(Cow::Borrowed(id)));
         let values = Values::one("ids", PgValue::BytesList(ids.collect()));
-        let columns = [
-            PgColumn::Bytes,
-            PgColumn::Int2s,
-            PgColumn::Int8,
-            PgColumn::Text,
-            PgColumn::Text,
-            PgColumn::Text,
-            PgColumn::Text,
-            PgColumn::Text,
-            PgColumn::Int8,
-        ];
         let result = handle
             .run(
                 &self.db.sql.lock_known,
                 &values,
-                &columns,
+                &ExistingEvent::COLUMNS,
                 self.db.connections.link(),
             )
             .await
@@ -123,6 +112,18 @@ struct ExistingEvent {
 }
 
 impl ExistingEvent {
+    const COLUMNS: [PgColumn; 9] = [
+        PgColumn::Bytes,
+        PgColumn::Int2s,
+        PgColumn::Int8,
+        PgColumn::Text,
+        PgColumn::Text,
+        PgColumn::Text,
+        PgColumn::Text,
+        PgColumn::Text,
+        PgColumn::Int8,
+    ];
+
     fn read(row: Vec<PgValue<'static>>) -> Option<(Vec<u8>, Self)> {
         let [
             PgValue::Bytes(Some(id)),

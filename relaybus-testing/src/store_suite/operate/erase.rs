@@ -1,13 +1,13 @@
 //! Contract tests for erasing the payloads of finished events.
 
 use relaybus::event::{EventId, Headers};
-use relaybus::store::operate::{Change, Step};
+use relaybus::store::operate::Change;
 use relaybus::store::{
     AppendBatch, AppendOutcome, ERASED_HEADERS, ERASED_PAYLOAD, EraseRequest, EventStore,
     StoreTransaction,
 };
 
-use super::desk::{delivery, event_id, sorted, step};
+use super::desk::{delivery, event_id, sorted};
 use crate::store_suite::StoreFactory;
 use crate::store_suite::kit::{Rig, Worker, append_in, at, batch, begin, buried, event, handler};
 
@@ -44,25 +44,9 @@ pub async fn only_finished_events_are_erased<F: StoreFactory>(f: &F) {
             worker.settle(&claimed.lease, buried(), at(1)).await;
         }
     }
-    let mut request = EraseRequest::new(&all);
-    assert_eq!(
-        rig.store()
-            .parts()
-            .retention
-            .erase_payloads(&request)
-            .await
-            .unwrap(),
-        2
-    );
-    assert_eq!(
-        rig.store()
-            .parts()
-            .retention
-            .erase_payloads(&request)
-            .await
-            .unwrap(),
-        0
-    );
+    let (retention, mut request) = (&rig.store().parts().retention, EraseRequest::new(&all));
+    assert_eq!(retention.erase_payloads(&request).await.unwrap(), 2);
+    assert_eq!(retention.erase_payloads(&request).await.unwrap(), 0);
     let erased = rig.locate("done").await.unwrap().event.envelope;
     assert_eq!(
         (erased.payload.as_str(), erased.headers.as_json()),
@@ -74,12 +58,7 @@ pub async fn only_finished_events_are_erased<F: StoreFactory>(f: &F) {
     );
 
     request.keeps_dead = false;
-    rig.store()
-        .parts()
-        .retention
-        .erase_payloads(&request)
-        .await
-        .unwrap();
+    retention.erase_payloads(&request).await.unwrap();
     let needed = vec![
         "delayed",
         "follower",

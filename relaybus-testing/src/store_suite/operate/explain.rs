@@ -10,8 +10,8 @@ use relaybus::clock::{Clock, Timestamp};
 use relaybus::store::DeliveryStatus::{Dead, Pending, Processing};
 use relaybus::store::operate::Change;
 use relaybus::store::{
-    Completed, DeliveryId, DeliveryQuery, EventStore, Intercepted, Interceptor, Outbox, Run,
-    RunPart, Settled, Settlement, Verdict,
+    Completed, DeliveryId, DeliveryQuery, Intercepted, Interceptor, Outbox, Run, RunPart, Settled,
+    Settlement, Verdict,
 };
 
 use super::desk::{give_up, hand_over, key, pause, requeue, run_now, sorted};

@@ -4,7 +4,7 @@
 
 use relaybus::clock::Timestamp;
 use relaybus::event::{Headers, PRIORITY_HEADER, TENANT_HEADER};
-use relaybus::store::operate::{Change, Step};
+use relaybus::store::operate::Change;
 use relaybus::store::queues::{
     QueueClaim, QueueEntry, QueueId, QueueRead, QueueSearch, SEARCH_STEP,
 };
@@ -13,7 +13,7 @@ use relaybus::store::{
     TurnRequest, Verdict,
 };
 
-use super::desk::{delivery, hand_over, keyed, pause, requeue, sorted, step, target};
+use super::desk::{delivery, hand_over, keyed, pause, requeue, sorted, target};
 use crate::store_suite::StoreFactory;
 use crate::store_suite::kit::{
     Draft, LEASE, Rig, Worker, after_the_lease, again, at, buried, event, handler, ids, sorted_ids,

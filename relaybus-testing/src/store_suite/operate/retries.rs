@@ -1,11 +1,10 @@
 //! Contract tests for counting a handler's retries, and for changing many of them in one step.
 
-use relaybus::Error;
 use relaybus::clock::Timestamp;
 use relaybus::store::DeliveryStatus::{Dead, Pending};
 use relaybus::store::operate::{Change, Count, Counting, Delivery, Record, Step};
 
-use super::desk::{give_up, pause, run_now, step};
+use super::desk::{give_up, run_now, step};
 use crate::store_suite::StoreFactory;
 use crate::store_suite::kit::{Rig, again, at, buried, event, handler, ids};
 

@@ -172,7 +172,7 @@ impl AdminStore for Mutant {
 
     fn chain<'a>(&'a self, delivery: &'a Delivery) -> Answer<'a, Option<Chain>> {
         Box::pin(async move {
-            let mut chain = self.inner.chain(delivery).await?;
+            let mut chain = self.inner.parts().admin.chain(delivery).await?;
             if let (Fault::GivesTheTurnToTheEarliest, Some(chain), Some(key)) =
                 (self.fault, &mut chain, &delivery.key)
             {

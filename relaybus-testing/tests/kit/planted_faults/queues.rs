@@ -3,7 +3,7 @@
 use relaybus::Result;
 use relaybus::clock::Timestamp;
 use relaybus::event::Priority;
-use relaybus::store::operate::{AdminStore, Change, Step};
+use relaybus::store::operate::{Change, Step};
 use relaybus::store::queues::{QueueClaim, QueueId};
 use relaybus::store::{EraseRequest, EventStore, Settlement, Turn};
 use relaybus_testing::store_suite::kit::{again, at, failure};

@@ -1,7 +1,7 @@
 //! Planted faults in recording the outcome of a delivery and in closing a session.
 
 use relaybus::store::{Completed, Lease, RunPart, Settled, Settlement, TurnRequest, Verdict};
-use relaybus::{Error, Result, clock::Timestamp, store::EventStore};
+use relaybus::{Error, Result, clock::Timestamp};
 
 use super::fault::Fault;
 use super::store::{Living, Mutant};

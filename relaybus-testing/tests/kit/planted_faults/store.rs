@@ -6,18 +6,15 @@ use std::sync::{Arc, Mutex};
 
 use relaybus::event::EventId;
 use relaybus::memory::{MemoryStore, MemoryTransaction};
-use relaybus::store::operate::{AdminStore, Answer, Page};
+use relaybus::store::operate::{Answer, Page};
 use relaybus::store::timers::{StoredTimer, TimerFound, TimerQuery, TimerWrite};
 use relaybus::store::{
-    AfterCrash, AppendBatch, Appended, CommitError, Completed, DeliveryId, DeliveryPage,
-    DeliveryQuery, EraseRequest, EventPage, EventQuery, Family, HandleOf, HandlerBacklog, Lease,
-    LeaseState, Outbox, Parts, PurgeRequest, Purged, Requeued, RetentionStore, Run, SessionRequest,
-    Settled, Settlement, Statistics, StoreSession, StoreTransaction, TransactionOptions, Turn,
+    AfterCrash, AppendBatch, Appended, CommitError, Completed, DeliveryId, EraseRequest, Family,
+    HandleOf, Lease, LeaseState, Outbox, Parts, PurgeRequest, Purged, RetentionStore, Run,
+    SessionRequest, Settled, Settlement, StoreSession, StoreTransaction, TransactionOptions, Turn,
     TurnRequest, WakeUp, WatchGuard,
 };
-use relaybus::{
-    Result, clock::Timestamp, event::OrderingKey, registry::HandlerId, store::EventStore,
-};
+use relaybus::{Result, clock::Timestamp, event::OrderingKey, store::EventStore};
 
 use super::fault::Fault;
 use crate::erased::Erased;

@@ -22,7 +22,7 @@ use crate::dispatch::shared::Shared;
 use crate::engine::Engine;
 use crate::error::{Error, Result};
 use crate::registry::States;
-use crate::store::{EventStore, with_marks};
+use crate::store::with_marks;
 use crate::task;
 
 /// The progress of one round of a manual run, which is one claim and the attempts of its deliveries.

@@ -9,6 +9,7 @@ use std::fmt;
 use std::ops::Deref;
 use std::sync::Arc;
 
+use super::operate::Answer;
 use super::subscriptions::Versioned;
 use super::timers::{StoredTimer, TimerFound, TimerWrite};
 use super::{AppendBatch, Appended, Completed, EventStore, Parts, Settled, TransactionOptions};
@@ -72,6 +73,15 @@ impl<S: EventStore, I: Interceptor> Intercepted<S, I> {
     pub fn parts_mut(&mut self) -> &mut Parts {
         &mut self.parts
     }
+
+    /// Boxes the call, because the compiler cannot otherwise prove that an `async fn` which awaits it is `Send`.
+    fn call_in_transaction<'a, T: Send + 'a>(
+        &'a self,
+        name: &'static str,
+        work: impl Future<Output = Result<T>> + Send + 'a,
+    ) -> Answer<'a, T> {
+        Box::pin(async move { self.interceptor.call(Part::Transaction, name, work).await })
+    }
 }
 
 impl<S, I> Clone for Intercepted<S, I> {
@@ -108,10 +118,11 @@ impl<S: EventStore, I: Interceptor> EventStore for Intercepted<S, I> {
         &self.parts
     }
 
-    async fn begin(&self, options: &TransactionOptions) -> Result<S::Transaction> {
-        self.interceptor
-            .call(Part::Transaction, "begin", self.inner.begin(options))
-            .await
+    fn begin<'a>(
+        &'a self,
+        options: &'a TransactionOptions,
+    ) -> impl Future<Output = Result<S::Transaction>> + Send + 'a {
+        self.call_in_transaction("begin", self.inner.begin(options))
     }
 
     async fn append<'c>(
@@ -140,38 +151,32 @@ impl<S: EventStore, I: Interceptor> EventStore for Intercepted<S, I> {
         self.inner.server_time_in(handle).await
     }
 
-    async fn put_timer<'c>(
+    fn put_timer<'c>(
         &'c self,
         handle: <S::Family as Family>::Handle<'c>,
         timer: &'c TimerWrite<'c>,
-    ) -> Result<TimerFound> {
-        let work = self.inner.put_timer(handle, timer);
-        self.interceptor
-            .call(Part::Transaction, "put_timer", work)
-            .await
+    ) -> impl Future<Output = Result<TimerFound>> + Send {
+        self.call_in_transaction("put_timer", self.inner.put_timer(handle, timer))
     }
 
-    async fn take_timers<'c>(
+    fn take_timers<'c>(
         &'c self,
         handle: <S::Family as Family>::Handle<'c>,
         names: &'c [&'c str],
         now: Timestamp,
-    ) -> Result<Vec<StoredTimer>> {
-        let work = self.inner.take_timers(handle, names, now);
-        self.interceptor
-            .call(Part::Transaction, "take_timers", work)
-            .await
+    ) -> impl Future<Output = Result<Vec<StoredTimer>>> + Send {
+        self.call_in_transaction("take_timers", self.inner.take_timers(handle, names, now))
     }
 
-    async fn complete_in(
-        &self,
-        transaction: &mut S::Transaction,
-        completed: &Completed,
+    fn complete_in<'a>(
+        &'a self,
+        transaction: &'a mut S::Transaction,
+        completed: &'a Completed,
         now: Timestamp,
-    ) -> Result<Settled> {
-        let work = self.inner.complete_in(transaction, completed, now);
-        self.interceptor
-            .call(Part::Transaction, "complete_in", work)
-            .await
+    ) -> impl Future<Output = Result<Settled>> + Send + 'a {
+        self.call_in_transaction(
+            "complete_in",
+            self.inner.complete_in(transaction, completed, now),
+        )
     }
 }

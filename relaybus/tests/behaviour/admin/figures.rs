@@ -4,7 +4,7 @@ use relaybus::DispatcherOptions;
 use relaybus::admin::{Figure, WorkerState};
 use relaybus::clock::Timestamp;
 use relaybus::store::EventStore;
-use relaybus::store::operate::{AdminStore, Existing, Report, ReportKind};
+use relaybus::store::operate::{Existing, Report, ReportKind};
 
 use super::shop::{Shop, handler, started};
 use crate::kit::{ms, pass, secs};

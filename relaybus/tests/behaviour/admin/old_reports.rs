@@ -5,10 +5,7 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::SeqCst};
 
 use relaybus::admin::NeedKind;
 use relaybus::clock::Timestamp;
-use relaybus::event::EventId;
-use relaybus::memory::{Memory, MemoryTransaction};
-use relaybus::registry::HandlerId;
-use relaybus::store::operate::{AdminStore, Existing, Report, ReportKind, *};
+use relaybus::store::operate::{AdminStore, Existing, Report, ReportKind};
 use relaybus::store::{EventStore, Intercepted, Interceptor, Part};
 use relaybus::{Envelope, Error, Handler, MemoryStore, RelayBus};
 

@@ -1,11 +1,9 @@
 //! Bulk actions on dead letters: selection, rate and order, and repeated or interrupted actions.
 
-use relaybus::MemoryStore;
 use relaybus::admin::{Action, Actor, Admin, Count, DeadLetters, Level, NeedKind};
 use relaybus::clock::Timestamp;
 use relaybus::event::EventType;
-use relaybus::memory::{Memory, MemoryTransaction};
-use relaybus::store::{EventStore, Intercepted, Interceptor, Outbox};
+use relaybus::store::{Intercepted, Interceptor, Outbox};
 
 use super::shop::{Shop, dead_of, id, key, maria, says};
 use crate::kit::{ms, pass, secs, start_time};

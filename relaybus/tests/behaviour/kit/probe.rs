@@ -6,8 +6,6 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use relaybus::memory::{Memory, MemoryTransaction};
-use relaybus::store::operate::AdminStore;
-use relaybus::store::subscriptions::SubscriptionStore;
 use relaybus::store::timers::{StoredTimer, TimerFound, TimerWrite};
 use relaybus::store::{
     AppendBatch, Appended, Backend, Capabilities, Completed, Intercepted, Interceptor, LeaseAlarm,

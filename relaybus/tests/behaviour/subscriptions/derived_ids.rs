@@ -5,7 +5,7 @@ use relaybus::bus::RelayBusBuilder;
 use relaybus::catalog::HandlerResult;
 use relaybus::clock::Timestamp;
 use relaybus::store::EventStore;
-use relaybus::store::operate::{AdminStore, Existing, ReportKind};
+use relaybus::store::operate::{Existing, ReportKind};
 use relaybus::{Envelope, HandlerContext, MemoryStore, catalog, consumer, consumers, handlers};
 
 use super::{PLACED, Service, recording, started};

@@ -6,9 +6,7 @@ use relaybus::admin::{Action, PauseTarget};
 use relaybus::bus::UnroutedEvents;
 use relaybus::clock::Timestamp;
 use relaybus::event::{EventId, EventType, RawPayload};
-use relaybus::memory::{Memory, MemoryTransaction};
-use relaybus::store::operate::{Answer, Page, Record, Step};
-use relaybus::store::subscriptions::{EventSummary, Subscription, SubscriptionStore};
+use relaybus::store::subscriptions::Subscription;
 use relaybus::store::{DeliveryStatus, EventStore, Intercepted, Interceptor, Part};
 use relaybus::transport::ReceiveOutcome;
 use relaybus::{

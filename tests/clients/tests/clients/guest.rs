@@ -86,7 +86,9 @@ fn shared(act: impl Fn(usize) -> Act) -> EventBatch {
 }
 
 async fn successful_work<C: Client>(lab: Lab<C>, pool: Pool) {
-    relaybus::store::Backend::verify(lab.bus.store())
+    relaybus::store::EventStore::parts(lab.bus.store())
+        .backend
+        .verify()
         .await
         .unwrap();
     lab.execute("CREATE EXTENSION pg_stat_statements").await;

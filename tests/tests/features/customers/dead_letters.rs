@@ -101,6 +101,30 @@ pub(crate) async fn every_death_is_announced_once_among_several_buses(database: 
     })
     .await;
 
+    check_the_failed_hook(&letters, &worker).await;
+    act(
+        &worker,
+        Action::requeue(DeadLetters::one(&DeliveryId::new(
+            HOOKS,
+            "error".parse().unwrap(),
+        ))),
+    )
+    .await;
+    worker.drain().await.unwrap();
+    for bus in watchers {
+        bus.until_idle().await.unwrap();
+        bus.stop().await.unwrap();
+    }
+    // A restart lists the same dead letters again.
+    let restarted = RelayBus::builder(store(database).await).handler(alerts(&letters));
+    restarted.build().unwrap().drain().await.unwrap();
+    assert_eq!(
+        keys_of(&letters),
+        ["error", "error", "operator", "panic", "timeout"]
+    );
+}
+
+async fn check_the_failed_hook(letters: &Letters, bus: &RelayBus) {
     let first = letters
         .lock()
         .unwrap()
@@ -120,34 +144,13 @@ pub(crate) async fn every_death_is_announced_once_among_several_buses(database: 
     );
     assert_eq!(
         letter
-            .event::<HookDue>(&worker)
+            .event::<HookDue>(bus)
             .await
             .unwrap()
             .unwrap()
             .payload
             .text,
         "error"
-    );
-
-    act(
-        &worker,
-        Action::requeue(DeadLetters::one(&DeliveryId::new(
-            HOOKS,
-            letter.event_id.clone(),
-        ))),
-    )
-    .await;
-    worker.drain().await.unwrap();
-    for bus in watchers {
-        bus.until_idle().await.unwrap();
-        bus.stop().await.unwrap();
-    }
-    // A restart lists the same dead letters again.
-    let restarted = RelayBus::builder(store(database).await).handler(alerts(&letters));
-    restarted.build().unwrap().drain().await.unwrap();
-    assert_eq!(
-        keys_of(&letters),
-        ["error", "error", "operator", "panic", "timeout"]
     );
 }
 

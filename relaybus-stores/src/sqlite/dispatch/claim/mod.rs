@@ -88,16 +88,11 @@ impl Sessions {
         });
         let mut settles = !request.completed.is_empty() || request.renew.is_some();
         if settles && session.paused.is_none() {
-            let outcomes = self
-                .db
-                .connections
+            let connections = &self.db.connections;
+            let rows = connections
                 .read(&self.db.sql.fixed.paused, Binds::default())
                 .await?;
-            session.paused = Some(
-                self.db
-                    .connections
-                    .column(super::lease::paused::read(&outcomes))?,
-            );
+            session.paused = Some(connections.column(super::lease::paused::read(&rows))?);
         }
         // If there are more handlers than fit into one statement, claim for one group of handlers at a time.
         for (index, mut handlers) in groups.into_iter().enumerate() {
