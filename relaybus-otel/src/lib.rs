@@ -92,12 +92,30 @@ impl Telemetry {
 
     /// Returns an observer that records the metrics of one bus. The gauges are reported only if the bus has a
     /// `backlog_interval`, and only until the bus stops.
+    ///
+    /// - The gauges appear one interval after `start`, and a handler's once it has had a delivery or a rate limit.
+    /// - The handlers' counts and ages come from one query whose result the workers share. It runs every ten seconds, or after 40
+    ///   times its own duration if that is longer, whatever the `backlog_interval`.
+    /// - Only `relaybus.deliveries.running` counts claimed deliveries, including those whose attempt has not started.
+    /// - `relaybus.handler.rate_limits` includes the limits of tenants, and stays at zero unless the store has scheduling.
+    /// - `relaybus.worker.longest_attempt` is zero until an attempt has run for the `lease`. A handler without `transactional` or
+    ///   `batch` appears sooner if it blocks its thread for five seconds beyond its timeout. `run_once` and `drain` are not
+    ///   included.
+    /// - Duration histograms have 18 bucket boundaries, from 1 ms to 600 s.
     #[must_use]
     pub fn observer(&self) -> Arc<dyn Observer> {
         Arc::new(Metrics::new(&self.meter))
     }
 
     /// Returns a tracer that creates spans for publishing, sending and handling events.
+    ///
+    /// - `publish` and `send` are producer spans, and `process` is a consumer span. Each attempt gets its own span.
+    /// - A `traceparent` header that the publisher sets is kept. An event without a valid one starts a new trace.
+    /// - A call that publishes events of several types has a span named just `publish`, without a destination.
+    /// - A failed span has the error status, `error.type` and an `exception` event. If the future is dropped, the type is
+    ///   `cancelled`.
+    /// - A postponed or rate-limited attempt has not failed. Its span has an event named `postponed` or `rate_limited`.
+    /// - A handler that takes one event at a time runs in that event's context, even in a shared transaction.
     #[must_use]
     pub fn tracer(&self) -> Arc<dyn Tracer> {
         Arc::new(self.spans.clone())

@@ -21,14 +21,12 @@ page!(contents, include_str!("../docs/README.md"));
 page!(installation, include_str!("../docs/installation.md"));
 page!(start, include_str!("../docs/start.md"));
 page!(concepts, include_str!("../docs/concepts.md"));
-page!(guarantees, "See [Concepts][concepts].");
 page!(comparison, include_str!("../docs/comparison.md"));
 page!(publishing, include_str!("../docs/publishing.md"));
 page!(handlers, include_str!("../docs/handlers.md"));
 page!(subscriptions, include_str!("../docs/subscriptions.md"));
 page!(changing, include_str!("../docs/changing.md"));
 page!(jobs, include_str!("../docs/jobs.md"));
-page!(scaling, include_str!("../docs/scaling.md"));
 page!(scheduling, include_str!("../docs/scheduling.md"));
 page!(batches, include_str!("../docs/batches.md"));
 page!(rate_limits, include_str!("../docs/rate-limits.md"));
@@ -55,7 +53,6 @@ page!(operations, include_str!("../docs/operations.md"));
 page!(dashboard, include_str!("../docs/dashboard.md"));
 page!(telemetry, include_str!("../docs/telemetry.md"));
 page!(troubleshooting, include_str!("../docs/troubleshooting.md"));
-page!(on_call, "See [Troubleshooting][troubleshooting].");
 page!(tuning, include_str!("../docs/tuning.md"));
 page!(upgrading, include_str!("../docs/upgrading.md"));
 page!(options, include_str!("../docs/options.md"));
@@ -77,4 +74,3 @@ page!(
     ended_transactions,
     include_str!("../docs/ended-transactions.md")
 );
-page!(logging, include_str!("../docs/logging.md"));

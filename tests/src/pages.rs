@@ -34,7 +34,6 @@ page!(Batches, include_str!("../../docs/batches.md"));
 page!(Subscriptions, include_str!("../../docs/subscriptions.md"));
 page!(Changing, include_str!("../../docs/changing.md"));
 page!(Jobs, include_str!("../../docs/jobs.md"));
-page!(Scaling, include_str!("../../docs/scaling.md"));
 page!(Scheduling, include_str!("../../docs/scheduling.md"));
 page!(Customers, include_str!("../../docs/customers.md"));
 page!(RateLimits, include_str!("../../docs/rate-limits.md"));
@@ -88,4 +87,3 @@ page!(
     EndedTransactions,
     include_str!("../../docs/ended-transactions.md")
 );
-page!(Logging, include_str!("../../docs/logging.md"));

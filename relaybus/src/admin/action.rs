@@ -26,6 +26,9 @@ use crate::store::{DeliveryId, DeliveryStatus};
 pub enum Action {
     /// Retries dead letters, with their attempt counts reset. Dead letters with the same ordering key run in
     /// their original order.
+    ///
+    /// It includes only deliveries that were dead when the plan was made. Newer pending events of a key wait for the requeued
+    /// delivery. If the key was not parked, workers take up to one poll interval to notice, and first finish what they have claimed.
     #[doc(alias("retry", "redrive", "replay"))]
     Requeue {
         /// The dead letters to requeue.

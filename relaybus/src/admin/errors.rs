@@ -26,6 +26,9 @@ const LATEST: usize = 4;
 const SOON: Duration = Duration::from_secs(600);
 
 /// An error group: the dead letters of one handler whose errors have the same fingerprint.
+///
+/// The fingerprint covers the error's name and the first line of its message. HTTP error statuses, such as 404 and 503, form
+/// separate groups.
 #[doc(alias("ErrorGroup", "fingerprint"))]
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "camelCase")]

@@ -74,6 +74,8 @@ impl Admin {
     /// Explains the state of a delivery, such as why it has not run yet. The result includes the event and
     /// suggested actions.
     ///
+    /// A dead letter that retention has deleted is shown as done.
+    ///
     /// # Errors
     /// Returns the store's error if a query fails.
     ///

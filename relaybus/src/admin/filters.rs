@@ -12,6 +12,9 @@ use crate::store::operate::{DeadRange, Delivery, ErrorId};
 
 /// A filter that selects the pending deliveries of one handler that have failed at least once. A field that is `None`
 /// matches every such delivery. An action skips a delivery that fails again after the action was planned.
+///
+/// Giving up also dead-letters retries that are already due, but skips a delivery whose only attempts were cut off by a crash.
+/// Without `first`, planning reads the handler's whole backlog.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 #[non_exhaustive]

@@ -71,6 +71,9 @@ impl Admin {
     ///
     /// The redacted values are also removed from the event's error messages, and searches do not find them. Ids
     /// and ordering keys are never redacted.
+    ///
+    /// A URL loses its password, its parameters with redacted names, and the parameters `code`, `key`, `otp`, `sig` and any that
+    /// ends in `signature`.
     #[doc(alias("redact", "mask"))]
     #[must_use]
     pub fn hide(mut self, fields: impl IntoIterator<Item = impl AsRef<str>>) -> Self {
@@ -79,6 +82,9 @@ impl Admin {
     }
 
     /// Disables all redaction, including the default fields. Use this to export events unchanged.
+    ///
+    /// It cannot restore the values that a worker removed from an error before storing it. Observers and tracers get the causes of
+    /// such an error as text.
     #[must_use]
     pub fn hide_nothing(mut self) -> Self {
         self.redaction = Redaction::default();

@@ -28,8 +28,7 @@
 //!
 //! # Errors and cancel safety
 //!
-//! Every method that accesses the store can fail with the store's error. If the store does not implement
-//! [`AdminStore`](crate::store::operate::AdminStore), queries and actions fail with `RELAYBUS_CONFIGURATION`.
+//! Every method that accesses the store can fail with the store's error.
 //! Queries and plans only read from the store, so they are safe to cancel.
 
 mod access;

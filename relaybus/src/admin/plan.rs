@@ -89,6 +89,7 @@ impl Plan {
 impl Admin {
     /// Previews what `action` would do, without changing anything. If the action selects dead letters, this method
     /// counts them exactly, which can be slow if there are many.
+    /// It does not count the events of a backfill or a purge, and its warnings may be based on a sample.
     ///
     /// # Errors
     /// Returns `RELAYBUS_CONFIGURATION` if the action is unsafe or invalid. A requeue must not be spread over more than

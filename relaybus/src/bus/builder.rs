@@ -453,6 +453,8 @@ impl<S: EventStore> RelayBusBuilder<S> {
     ///
     /// Workers also read each other's reports. **Without them, healthy events can become dead letters**: a broken worker
     /// does not pass its retries on, and an old worker does not leave a new event type to a newer one, unless that has subscribed.
+    /// The admin tools then also miss crashes, impaired workers, failing or overdue handlers, missed events, and lock waits on your
+    /// own tables.
     #[doc(alias = "metrics")]
     pub fn reports(mut self, reports: bool) -> Self {
         self.options.reports = reports;

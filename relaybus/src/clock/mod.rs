@@ -3,6 +3,10 @@
 //! The bus reads time only through [`Clock`]. It uses wall-clock time for timestamps and due times, monotonic time for
 //! leases, deadlines and measurements, and the clock's timers for waiting. A test can therefore control time by passing
 //! its own clock, and a whole simulation can run under tokio's paused clock.
+//!
+//! After a jump of the wall clock, delays and retention periods end early or late by its size, and recurring events are published
+//! early if it was forwards. A retry can run early. It can run late after a backward jump of up to a second, or one while no
+//! worker was running. The lag that `health()` and observers report is off until the deliveries from before the jump have completed.
 #![allow(
     clippy::disallowed_methods,
     reason = "this module is the one place that may read clocks and start timers"

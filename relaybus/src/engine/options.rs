@@ -101,6 +101,32 @@ impl DispatcherOptions {
 
     /// Sets the maximum number of handlers that run at the same time. Defaults to 10. A handler with a global limit has
     /// additional slots of its own.
+    ///
+    /// # How handlers share the slots
+    ///
+    /// A handler that runs alone can use every slot. A *slow* handler leaves slots free for the other handlers that have run in the
+    /// last 30 s, and every handler can grow to an equal share of the slots. A handler is slow until its first run of under 250 ms.
+    /// A longer run makes it slow again, for that run's duration. A `poll_interval` below one second shortens the 250 ms in
+    /// proportion. With several sessions, these rules apply to each session's slots. A transport's routes share its slots likewise.
+    ///
+    /// A handler that needs at most half of an equal share never falls ever further behind, however many others have backlogs.
+    /// Slow transactional handlers also share the connections, which halves their throughput on a pool of four.
+    ///
+    /// Sharing has these limits:
+    ///
+    /// - A slow handler that holds no slot may take the last free one. Beside one slow backlog and one more slow handler, a quick
+    ///   handler can therefore wait for a slow run to end. Limit the `concurrency` of the handler whose long calls can pile up.
+    /// - With as many slow backlogs as slots, a quick handler waits for one of their runs to end, and then catches up. If its events
+    ///   are rare, it waits for its turn among the backlogs. A handler that needs more than an equal share then falls behind.
+    /// - Connections are not shared by time. With as many transactional backlogs as connections for handlers, a quick transactional
+    ///   handler's wait can grow without limit. Handlers with global limits leave no connections free.
+    /// - Up to about a fifth of the slots, or one slot if that is more, can stay idle while a slow handler's deliveries wait. More
+    ///   can stay idle briefly after a burst, or if `poll_interval` is shorter than ten database round trips.
+    /// - When one handler's burst needs every slot, the other handlers' later events overtake it.
+    /// - A run is never interrupted. A handler that has not run recently can wait for `run_length` calls of a slow handler, or for
+    ///   the timeout of a handler that took every slot and hangs.
+    /// - On SQLite, a slow transactional handler holds the only write lock, and so delays every handler.
+    /// - `drain` and `run_once` do not share: they claim the oldest deliveries first.
     #[doc(alias("parallelism", "workers"))]
     #[must_use]
     pub fn concurrency(mut self, concurrency: usize) -> Self {
@@ -112,6 +138,7 @@ impl DispatcherOptions {
     /// deliveries with the same ordering key are fetched as a group (a run) and count as one. Defaults to the value of
     /// `concurrency`, and cannot exceed it. It does not limit a claim that fills a handler's `batch`, or that claims ahead
     /// for a fast transactional handler.
+    /// Routes ignore it, and claim up to half of `send_concurrency`.
     #[must_use]
     pub fn batch_size(mut self, batch_size: usize) -> Self {
         self.batch_size = Some(batch_size);
@@ -155,6 +182,7 @@ impl DispatcherOptions {
     }
 
     /// Sets the maximum number of deliveries that one store call marks as completed. Defaults to 200.
+    /// For routes, the limit is at least 2,000.
     #[must_use]
     pub fn completion_batch(mut self, batch: usize) -> Self {
         self.completion_batch = batch;

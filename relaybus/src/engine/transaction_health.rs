@@ -2,6 +2,10 @@
 //!
 //! The dispatcher's results do not show that. After a password rotation, its connection stays logged in while the
 //! connection pool cannot open another.
+//!
+//! The worker is then unready until a few seconds after it can open transactions again. It offers its transactional deliveries to
+//! workers with free slots, each of which takes up to twice its usual share. A timeout of a busy pool is reported and the deliveries
+//! are offered too, but the worker stays ready.
 
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};

@@ -8,6 +8,8 @@
 //! A worker writes only its own rows, and overwrites each row completely every time. The writes are therefore
 //! idempotent, and workers do not block each other. A crash loses up to ten seconds of metrics. Event delivery
 //! does not depend on the reports.
+//!
+//! Of the workers that have ended, only the newest 1,000 are kept. A silent worker stays listed while it has a session.
 
 mod figure;
 mod merge;

@@ -1,4 +1,5 @@
-//! Runs generated services under virtual time, and checks what `docs/tuning.md` promises about sharing slots.
+//! Runs generated services under virtual time, and checks what the rustdoc of `DispatcherOptions::concurrency` promises
+//! about sharing slots.
 //!
 //! The tests compare each service with an ideal worker, which starts the oldest delivery whenever a slot is free:
 //!

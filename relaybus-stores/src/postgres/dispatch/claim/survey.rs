@@ -1,6 +1,9 @@
 //! Creates, updates and drops a session's low-water marks. While an old snapshot keeps vacuum from removing completed
 //! deliveries, scans start at these marks to skip the dead index entries. The query that computes the marks is called
 //! the *survey*, and the module `low_water_marks` documents their invariant.
+//!
+//! These still get slower as the tables grow: a worker's first claim of a key; claims of keys with retried or backfilled deliveries;
+//! claims beside a delivery that stays due; and polls of a scheduled handler with a backlog, or of a worker that stands by.
 
 use std::sync::{MutexGuard, PoisonError};
 
