@@ -17,6 +17,10 @@ pub enum OnDead {
     /// without a key are not affected. This is the default.
     ///
     /// The implicit key of a schedule's ticks is never parked, nor is a key by an event whose type the handler does not take.
+    ///
+    /// An event without a key parks nothing. That includes a received event whose payload cannot be decoded, unless the
+    /// codec maps its key. A hand-over moves the dead letter to the new handler, where it blocks the key. Events that a
+    /// backfill adds run despite the dead letter if they are older than it.
     #[default]
     #[doc(alias("block", "head-of-line blocking"))]
     Park,

@@ -3,6 +3,9 @@
 //! Give the bus a [`Sealer`] with [`RelayBusBuilder::sealer`](crate::bus::RelayBusBuilder::sealer). The bus seals each
 //! published or received event before it is stored, and opens it for handlers and routes. Ids, keys and headers are
 //! not sealed. The library contains no cipher; `examples/mail-outbox` has a sealer that uses XChaCha20-Poly1305.
+//!
+//! The store holds a sealed payload as a JSON string, and marks the event with the header `relaybus-sealed`. Unsealed
+//! events, including those from before you added the sealer, are handled as usual.
 
 use crate::envelope::Envelope;
 use crate::error::BoxError;

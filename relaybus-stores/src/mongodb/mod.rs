@@ -142,6 +142,8 @@ impl MongoStore {
 
     /// Creates or upgrades the collections like `setup`, but returns only when every index is built.
     ///
+    /// `setup` waits only for the unique indexes, and for those that serve claims and the count of dead letters.
+    ///
     /// Use this method in a deployment step, as the CLI command `relaybus setup` does. The plain `setup` method builds
     /// the indexes for purges and admin queries in the background, and logs a failed build instead of returning an
     /// error.

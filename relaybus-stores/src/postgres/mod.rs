@@ -181,6 +181,10 @@ impl PostgresStore {
     /// meant for service startup, so it returns as soon as the tables are usable. It builds missing indexes in the
     /// background until the store closes, and it logs a failed build instead of returning an error.
     ///
+    /// A build that waits for long logs a warning, which names the blocking process. Adding a column waits for a dump
+    /// or an index build on the same table, and `setup` waits for that too. Behind a pooler in transaction mode, the
+    /// role's `statement_timeout` applies to each index build and to the whole update of existing rows.
+    ///
     /// # Errors
     /// The errors of `setup`, and the error of any upgrade step.
     ///

@@ -29,6 +29,9 @@
 //!
 //! Sort the collections in a result, and leave out generated ids and times. Concurrent handlers, routes and
 //! `order = "replay"` are not simulated.
+//!
+//! On a database server, call `setup`, and give each run empty tables. A check can take minutes there, so lower
+//! `random_runs`. A payload that cannot be decoded becomes a dead letter at once.
 
 mod calls;
 mod failure;

@@ -88,6 +88,8 @@ impl Run {
     /// For [`FaultKind::Abandon`], this method unwinds out of the handler, without poisoning any mutex. In another task,
     /// such as a fake server's, it returns an error instead, and the handler is dropped where it awaits.
     ///
+    /// A fake must therefore not rely on its code after this call, or on `std::thread::panicking()`.
+    ///
     /// # Errors
     /// Returns a retryable error if this run injects one here. It never fails in a last attempt, or while no handler runs.
     pub fn fault_point(&self) -> Result {

@@ -102,6 +102,13 @@ pub enum Action {
     },
     /// Delivers the stored events of a subscribed handler's types that the handler never had. The handler is paused
     /// meanwhile, so that events with the same ordering key run in order. Erased events are skipped.
+    ///
+    /// During a backfill, a resume and a second backfill are rejected, because new events would overtake past ones. So
+    /// is a pause of the whole handler, if the end of the backfill would undo it. Single keys can be paused at any
+    /// time. An operator's earlier pause and the handler's rate limits remain.
+    ///
+    /// A delayed event keeps its due time. Those that are overdue follow their key's other past events, in the order of
+    /// publishing. The plan of a route's backfill lists the sources that it takes, and is rejected if there are none.
     #[doc(alias = "catch up")]
     Backfill {
         /// The handler. It must have a durable subscription. A route gets only the events of sources that it is known to send.

@@ -143,6 +143,12 @@ impl<S: EventStore> RelayBusBuilder<S> {
     ///
     /// A bus whose dispatcher is disabled subscribes at its first `drain` or `run_once`. Pass `true` to make its `start`
     /// subscribe too.
+    ///
+    /// If a transaction stays open while a handler subscribes, a backfill later adds that transaction's events. If over
+    /// 2,000 of the handler's events were stored beside the transaction, the handler can also get some of those.
+    ///
+    /// The check for missed events reads a sample. If another handler received an event, the check usually does not
+    /// report it for a route, or for a handler that was added later.
     #[doc(alias("subscribe", "rolling deploy"))]
     pub fn durable_subscriptions(mut self, enabled: bool) -> Self {
         self.options.durable_subscriptions = Some(enabled);
@@ -329,6 +335,11 @@ impl<S: EventStore> RelayBusBuilder<S> {
 impl<S: EventStore> RelayBusBuilder<S> {
     /// Sets the service name that is recorded on every published event. Defaults to `relaybus`. A bus with a route must
     /// set it, because receivers tell events apart by their source and id.
+    ///
+    /// After you rename the source, a repeated publish stores a second event. The bus logs a warning if the type and
+    /// the payload are equal too, but cannot compare sealed or erased payloads. Naming a source for the first time is
+    /// safe: a publish is a duplicate of a stored event with the same id, the same type and the default source. For a
+    /// process that still has the default, the payloads must be equal too.
     #[doc(alias = "service_name")]
     pub fn source(mut self, source: impl Into<String>) -> Self {
         let source = source.into();

@@ -246,6 +246,10 @@ impl<S: EventStore> RelayBus<S> {
     ///
     /// If a shutdown is already in progress, this method waits for it. Later calls return the same result.
     ///
+    /// The bus does not wait for a statement of a cancelled handler. SQLite interrupts it. PostgreSQL rolls it back
+    /// when it ends or the process exits (version 13 and servers on Windows always wait for its end), so closing the
+    /// pool can take the whole timeout.
+    ///
     /// # Errors
     /// Returns `RELAYBUS_LIFECYCLE` if the bus is still starting, or if this is called outside a tokio runtime. The bus
     /// is not stopped in either case.
@@ -292,6 +296,8 @@ impl<S: EventStore> RelayBus<S> {
 
     /// Runs batches of deliveries until none are due, and returns the number of attempts that finished.
     ///
+    /// It never claims ahead for fast transactional handlers, so it does not show the throughput of a started bus.
+    ///
     /// On a started bus, it then waits like [`RelayBus::until_idle`], unless a handler or transaction of that bus calls it.
     /// The result does not count the dispatcher's attempts.
     ///
@@ -311,6 +317,22 @@ impl<S: EventStore> RelayBus<S> {
     /// It covers all handlers and routes, due timers and ticks, the events that handlers publish meanwhile, and due work
     /// under a global rate. It does not wait for delays, retries that are not due, pauses, parked keys, a broker's messages
     /// or another live worker's deliveries. It keeps waiting while the store fails, so bound it with a timeout.
+    ///
+    /// The wait has these limits:
+    ///
+    /// - It does not cover a rate limit that a handler has reported, or a timer whose row or key an open transaction
+    ///   holds.
+    /// - It covers the takeover of a killed worker. On MongoDB, the deliveries that its non-transactional handlers were
+    ///   running become due only when its lease expires, so the wait can end before them.
+    /// - A frozen process on SQLite, and any other worker of a custom store, counts as alive until its lease expires.
+    /// - On PostgreSQL and MongoDB, and for handlers with global limits, another worker counts as alive once it renews
+    ///   its lease. While it has due deliveries, that can take a third of its `lease`. If it stops afterwards, its
+    ///   deliveries stay pending.
+    /// - On MongoDB, thousands of blocked keys delay the return, because each is checked a few times. Under a
+    ///   `global_rate`, a thousand or more blocked deliveries delay it by up to a minute.
+    /// - If the clock is set back after a database error has postponed a delivery, the wait can be longer by that
+    ///   amount.
+    /// - A call from a task that a handler spawns and awaits is not detected, and waits forever.
     ///
     /// # Errors
     /// - `RELAYBUS_LIFECYCLE` if the bus is not running, stops meanwhile or has no dispatcher, or if one of its handlers

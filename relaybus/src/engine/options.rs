@@ -352,6 +352,12 @@ pub enum RetainPayloads {
 ///
 /// The store records each option that a bus sets, and the longest recorded value applies to all buses. See
 /// [Retention](crate::docs::production#retention).
+///
+/// A bus records its options when it starts, drains or purges, and renews the records every hour. Three hours after its
+/// last renewal, a record can still extend the default, but no longer shorten it. A store's first purge waits one
+/// `interval` after its first `start`, so that every bus can record its options. `purge_expired` does not wait.
+///
+/// The `completed` period can start up to about an hour after an event's last completion, or a minute on SQLite.
 #[doc(alias("cleanup", "ttl"))]
 #[derive(Clone, Debug)]
 pub struct RetentionOptions {
@@ -407,6 +413,11 @@ impl RetentionOptions {
     /// The bus erases the others within a minute, and when it stops. An erased event is still deduplicated, but a later
     /// delivery of it is dead-lettered with `RELAYBUS_PAYLOAD_ERASED`. The old bytes can remain in the database's logs,
     /// free pages and backups.
+    ///
+    /// Erasing leaves the id, source, type, ordering key and timestamps. The regular purge erases the events that a
+    /// crash left behind, those whose dead letters were discarded, and those from before you set the option. Running
+    /// workers without the option adopt it at their next purge. A backfill, `relaybus deliver`, a repeated publish and
+    /// a received duplicate add no delivery to an erased event.
     #[doc(alias("erase", "redact"))]
     #[must_use]
     pub fn payloads(mut self, keep: RetainPayloads) -> Self {

@@ -315,6 +315,8 @@ impl Error {
 
     /// Return this from a handler to run the delivery again after `delay`, or after 100 ms if that is longer. The attempt
     /// does not count toward the attempt limit. Like a retry, a postponed delivery blocks its ordering key.
+    ///
+    /// After a delay of more than ten seconds, an idle worker can take one more poll interval to start the delivery.
     #[doc(alias("snooze", "defer"))]
     #[must_use]
     pub fn postponed(delay: Duration) -> Self {
@@ -326,6 +328,8 @@ impl Error {
     ///
     /// If the store has scheduling, the pause applies to all workers, and an operator can end it early by resuming the
     /// handler. Otherwise it applies only to this bus.
+    ///
+    /// The waiting deliveries continue within about one poll interval after the limit ends.
     #[doc(alias("throttle", "retry_after"))]
     #[must_use]
     pub fn rate_limited(delay: Duration) -> Self {
@@ -337,6 +341,13 @@ impl Error {
 
     /// Like [`Error::rate_limited`], but pauses the handler only for the event's tenant. If the event has no tenant,
     /// the whole handler is paused.
+    ///
+    /// A batch handler's call is split unless all its events have the same tenant.
+    ///
+    /// An operator cannot end the limit of one tenant alone. After a resume of the handler, these deliveries stay
+    /// postponed to the end of the limit, unless you use `relaybus run-now`: those with an ordering key, those of a
+    /// handler that does not use scheduling, those that stayed in the default queue when you enabled scheduling, and
+    /// those that were claimed while PostgreSQL built its index.
     #[must_use]
     pub fn tenant_rate_limited(delay: Duration) -> Self {
         Self::RateLimited {

@@ -17,6 +17,13 @@ pub const TENANT_HEADER: &str = "relaybus-tenant";
 pub const TENANT_LENGTH: usize = 200;
 
 /// How soon an event's deliveries start, compared with other deliveries of the same handler.
+///
+/// A worker that runs low-priority deliveries can take one poll interval to notice a new normal one.
+///
+/// When you enable scheduling, SQLite gives the stored deliveries the priority and the tenant of their events.
+/// PostgreSQL leaves them in the default queue, with normal priority and no tenant. So does MongoDB, unless they were
+/// published with a priority or a tenant. Without scheduling, `build` rejects a handler of an event type that declares
+/// either.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Priority {

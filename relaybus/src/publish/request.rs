@@ -187,6 +187,21 @@ impl<'a, S: EventStore> Publish<'a, S> {
     ///
     /// The store needs `timers(true)`. A name has 1 to 1,024 bytes, and the event at most 256 KiB. A timer cannot have [`Self::id`] or
     /// [`Self::in_order`].
+    ///
+    /// A call that breaks a limit fails before any statement, and leaves the transaction usable. The payload is sealed,
+    /// `unrouted_events` is checked, and the event's id and metadata are recorded when you set the timer. The event's
+    /// place in its key's order, its default `occurred_at` and its retention date from the firing.
+    ///
+    /// - The timers of one key fire in the order of their due times, and then of their names. Only a timer that is
+    ///   unreadable, or whose event the store rejects, is overtaken.
+    /// - If a transaction cancels a timer and publishes on its key, no handler sees the timer's event after that event.
+    /// - While transactions hold the keys of due timers, other keys' timers can fire about half a second later than
+    ///   usual. On SQLite, all timers wait for the write lock.
+    /// - On PostgreSQL, a few `publish_detached` calls that wait for a transaction can delay those that set other
+    ///   timers.
+    /// - A handler or route that this bus has without a subscription gets a delivery under its present id, even if it
+    ///   is renamed before the timer fires. `relaybus status` reports such a delivery, which you can hand over or
+    ///   discard.
     #[doc(alias("debounce", "reminder", "reschedule"))]
     pub fn timer(mut self, name: impl Into<String>) -> Self {
         self.settings.timer = Some(name.into());
@@ -196,6 +211,8 @@ impl<'a, S: EventStore> Publish<'a, S> {
     /// Fires the [timer](Self::timer) at most this long after its first set, however often later sets extend its delay. It must be
     /// at least the delay. If it equals the delay, the timer throttles. If the time has already passed, this call publishes the
     /// event in the caller's transaction.
+    ///
+    /// Such a call leaves no timer, and its `replaced_timer()` is true. It locks the timer and then the ordering key.
     #[doc(alias = "throttle")]
     pub fn max_wait(mut self, max_wait: impl IntoDuration) -> Self {
         self.settings.max_wait(max_wait);

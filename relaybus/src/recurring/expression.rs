@@ -29,6 +29,10 @@ macro_rules! __cron {
 ///
 /// An expression has five fields, or six with seconds first, or is an alias such as `@daily`. A fixed time that daylight
 /// saving skips occurs when the gap ends, and one that it repeats occurs once. Wildcards and steps follow real time.
+///
+/// Weekdays are `mon` to `sun`, or 0 to 7 with both ends for Sunday. If both the day and the weekday are set, either
+/// one matches. A step starts again in every period of its field: `*/45` means minutes 0 and 45, `5/45` means 5 and 50,
+/// and `*/90` is rejected. `*/1` is the same as `*`.
 #[derive(Clone)]
 pub struct Cron {
     pub(super) expression: String,

@@ -45,6 +45,18 @@ impl Recurring {
     ///
     /// `event` creates the event for a tick. Every process calls it, and only one result is stored, so it should have no
     /// side effects. An event without a key, priority or tenant gets the ordering key `recurring:<name>`.
+    ///
+    /// A tick's id has the form `recurring:nightly-report:2027-01-01T01:30:00Z`. The bus warns if another event type
+    /// has taken it.
+    ///
+    /// A new schedule begins when its bus is built. A changed one continues from the last check under its name, unless
+    /// the expression differs and that check is over 30 days old. If a daily 03:00 changes to 04:00, a deployment at
+    /// 05:00 publishes only 03:00 that day, and an outage from 02:00 to 05:00 only 04:00.
+    ///
+    /// After a forward jump of the store's clock has been corrected, the bus logs a warning, and does not repeat the
+    /// early ticks while their events are retained. A schedule that has waited a minute for the store is reported as a
+    /// problem, and keeps waiting. `run_once` and `drain` return a schedule's error after they have run the due
+    /// deliveries.
     pub fn new<E: Event>(
         name: impl Into<String>,
         cron: Cron,

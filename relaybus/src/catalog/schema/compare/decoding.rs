@@ -14,6 +14,9 @@ use super::words::subject;
 
 /// Returns one message for each place where an event of `C` cannot decode its own output, or requires a field that its
 /// schema calls optional. Used by `relaybus_testing::catalog_snapshots!`.
+///
+/// The usual causes are a field with `skip_serializing_if`, and an `Option` field with `with` or `deserialize_with`.
+/// Both need `#[serde(default)]`.
 #[must_use]
 pub fn decoding_problems<C: DescribedCatalog>() -> Vec<String> {
     let mut problems = Vec::new();
