@@ -10,7 +10,137 @@
 //! # Ok(()) }
 //! ```
 //!
-//! The rest of this page describes the implementation. For setup and operation, see `relaybus::docs::mongodb`.
+//! For setup and operation, see `relaybus::docs::mongodb`. This page has the details, and describes the implementation from
+//! "Invariant" on.
+//!
+//! # Session settings
+//!
+//! The store's client, `bus.transaction` and transactional handlers get the same settings as any client and transaction for
+//! your URL, except for the following. **The bus's transactions ignore the read concern, write concern and read preference of
+//! the URL and the client,** even stricter ones. Set the concerns and the commit's timeout with `transaction_options` instead.
+//!
+//! - Read concern `level`: `snapshot`. The isolation level repeatable read always uses it. A transaction reads one state of
+//!   the database. To create a collection or an index explicitly in a transaction, choose `local`.
+//! - Write concern `w`, `j` and `wtimeout`: `w: "majority"` and nothing else. Handlers always use it. A failover must not undo
+//!   a commit.
+//! - `readPreference`: Always `primary`. Transactions cannot read from a secondary.
+//! - The commit's `maxTimeMS`: The bus's `transaction_timeout`, or the handler's timeout (plus 1 s if events share the
+//!   transaction), but at most 30 s. Unset if there is no timeout. A commit does not wait indefinitely for a majority.
+//! - Read concern `afterClusterTime`: In a handler, the time of its session's previous transaction. Handlers reuse their
+//!   sessions, so that a takeover can abort their transactions.
+//! - The client's `max_pool_size`: 100 on the store's own client, unless the URL sets `maxPoolSize`. The driver's default is
+//!   too small.
+//!
+//! The store sends its own commands to the primary with a majority write concern, regardless of the client's defaults. An
+//! event is not handled until a majority of the replica set has it. Each process runs up to four admin queries at a time. If
+//! the change stream takes the client's last connection, the store logs a warning and polls instead. While the stream is
+//! broken, events from other processes wait for the next poll.
+//!
+//! # Write conflicts and aborted transactions
+//!
+//! A publish that is its transaction's first command waits for a conflicting transaction. The wait ends at the transaction
+//! timeout, or within a minute if there is none. In a transactional handler, it waits for its process's other publishers of
+//! the key. If a handler keeps conflicting, it logs a warning at most once a minute. With a single worker, `concurrency = 1`
+//! also ends the conflicts between the handler's calls.
+//!
+//! Under repeatable read, a retry first waits, up to the transaction timeout, for its process's other publishers of the key,
+//! so only another process can cause a second conflict on it.
+//!
+//! Any failed write aborts its transaction. The server also aborts a transaction that runs longer than
+//! `transactionLifetimeLimitSeconds`. If you ignore the failure and continue, the next command fails with `NoSuchTransaction`.
+//! If the server aborts a handler's transaction without a write conflict, which an election also causes, the failure counts
+//! toward the attempt limit from the fourth consecutive time. The error then names the server's limit.
+//!
+//! # Subscriptions
+//!
+//! Publishers cache the subscriptions' version for two seconds, so `start` waits that long for a new subscription, and then
+//! for open transactions. MongoDB does not report what a transaction has written, so this includes read-only transactions, in
+//! every database of the deployment. A crashed client's transaction keeps a new handler paused until it is aborted.
+//! `relaybus unsubscribe` waits for the same transactions.
+//!
+//! A publish that writes a single document uses no transaction, so a subscribing worker cannot wait for it. If that write
+//! stalls while a worker subscribes, the publisher adds the missing delivery before the call returns. If the publisher crashes
+//! first, only a backfill adds it.
+//!
+//! # Crashes and stalls
+//!
+//! When a process crashes with an open transaction, no other process can write the keys, event ids, timers and other documents
+//! that it changed. An inbox that receives such an event waits, and so do the messages behind it. The transaction is aborted
+//! as follows:
+//!
+//! - A transactional handler's is aborted by the takeover, within 5 s.
+//! - The takeover also aborts up to 256 concurrent transactions that relaybus has opened in a worker: to store a received,
+//!   detached or recurring event, to set or fire timers, to complete deliveries, to end a session, or for an admin action.
+//! - The server aborts those of a process without a running dispatcher, such as the CLI, a bus without handlers, or one that
+//!   is still starting. It also aborts the application's, including `bus.transaction`.
+//!
+//! A publish, inbox or admin action that has been blocked for five seconds logs a warning.
+//!
+//! While several workers run, each writes a heartbeat at every poll. A worker that starts after a crash takes over too. The
+//! running deliveries of plain handlers and routes stay reserved for the silent worker until its lease would have expired,
+//! because it may still be running them. If it returns within its lease:
+//!
+//! - **Non-transactional handlers and routes finish,** and the stall costs them no attempt. The worker keeps renewing their
+//!   reservations, and claims nothing new until they have finished. Admin queries show them as delayed deliveries meanwhile.
+//! - **The owner of a global limit cancels its calls,** because a standby may have replaced it. Their deliveries run when its
+//!   lease would have expired.
+//! - **Transactional handlers use up one attempt.** They cannot commit, and can overlap with their next attempt. Raise
+//!   `silence_limit` if they must survive such a stall.
+//!
+//! The worker then logs a warning, and is judged by its lease for a while. Handlers that keep blocking the runtime's threads
+//! therefore cause only one such takeover.
+//!
+//! In these cases, recovery waits for the lease and the `takeover_margin`:
+//!
+//! - The dead worker, or every other worker, has a `poll_interval` above a third of its `silence_limit`.
+//! - The dead worker had recently been taken over after a stall.
+//! - `silence_limit` is not less than the `lease`. Use this to turn heartbeats off.
+//!
+//! Workers abort transactions with `killSessions`, which needs no privilege beyond `readWrite`. It has no effect on another
+//! database user's transactions, and the strict Stable API rejects it. Recovery then waits until the server aborts them.
+//!
+//! If a member is down during an upgrade, `setup` builds indexes as soon as a majority can. If the primary freezes or is cut
+//! off, a detached publish continues on the new primary once the driver has found it.
+//!
+//! # Administration
+//!
+//! - Workers learn of an admin action through the change stream, or else at their next poll. For this, the action inserts and
+//!   deletes a small outbox document, which your own change streams see too.
+//! - An admin action can miss a claim in progress, so a handler can start just as an operator dead-letters or reassigns the
+//!   delivery. The admin action wins, and a transactional handler's writes are rolled back. Likewise, a plain handler can run
+//!   twice if its retry becomes due during `run-now`.
+//! - A CLI whose user cannot read `relaybus_rate_limits` shows no rate limits and cannot end them. It reports an error only if
+//!   you pass `--scheduling`.
+//! - The counter document of an ordering key is deleted after seven days without an event.
+//! - Leave `relaybus_timers` unsharded.
+//!
+//! # Data of the TypeScript package
+//!
+//! `relaybus::docs::mongodb_upgrade` has the steps, which are untested on a database that the package wrote. Versions before
+//! 0.3 store deliveries to brokers under handler ids that the Rust service's routes do not use.
+//!
+//! The store copies up to 200 events per transaction, and several processes can start at the same time. A bus built with
+//! `setup_store(false)` copies nothing, and fails to start until the copy is complete. The store recognizes the TypeScript
+//! data by the index on `(eventId, handler)` of `relaybus_deliveries`, so restore any copy with its indexes. Without that
+//! index, `start` fails. **If the user may not list the collection's indexes, `start` cannot see the old data, and copies
+//! nothing.**
+//!
+//! - An event: It keeps its id and envelope. The payload and headers are stored as `JSON.stringify` would write them.
+//! - The events of one ordering key: They keep their order, and newly published events follow them.
+//! - A `pending` delivery: It stays pending, with its due time, attempt count and last error.
+//! - A `processing` delivery: It becomes due immediately. The interrupted attempt still counts toward the attempt limit.
+//! - A `dead` delivery: It becomes a dead letter that you can requeue.
+//! - A `completed` delivery: Its handler does not run again if the same event arrives again. It is listed if you enable
+//!   `completion_history(true)`.
+//! - The `completed_deliveries` collection of later versions: It is not copied.
+//!
+//! The TypeScript documents need these fields, with all times stored as BSON dates:
+//!
+//! - An event needs `_id`, `type`, `source`, `occurredAt` and `payload`. An event with a `key` also needs `sequence`.
+//! - A delivery needs `eventId`, `handler`, `status`, `attempts` and `createdAt`. A pending delivery also needs `dueAt`.
+//!
+//! If such a field is missing or has the wrong type, `bus.start()` fails with `RELAYBUS_CONFIGURATION` and names the event and
+//! the field. A delivery whose event is missing is skipped.
 //!
 //! # Invariant
 //!

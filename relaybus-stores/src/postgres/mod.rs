@@ -13,7 +13,203 @@
 //! # Ok(()) }
 //! ```
 //!
-//! The rest of this page describes the implementation. For setup and operation, see `relaybus::docs::postgres`.
+//! For setup and operation, see `relaybus::docs::postgres`. This page has the details, and describes the implementation from
+//! "Invariant" on.
+//!
+//! # Connections
+//!
+//! Besides its pool, each process opens these connections:
+//!
+//! - Claiming and completing deliveries: 1 per session. A handler with a global limit has one only on its owner.
+//! - Wake-up notifications and the liveness lock: 1, and 1 more once the process has published.
+//! - Publishing without a transaction (`publish_detached`): 2. Large batches and publishes that wait for a lock use the pool.
+//! - Listing, counting and purging: Up to 4. Only 1 stays open when idle.
+//! - Admin actions, while they run: Up to 2.
+//! - Checking for a silent connection: Briefly 1, if the store has no idle one that responds.
+//!
+//! A worker that has neither published nor run a transaction holds three connections. The store's own pool closes a connection
+//! after ten idle minutes. After `drain`, a bus that was never started reconnects by itself too.
+//!
+//! The hooks of a pool that you supply run between events, except between those that share a transaction through `batch`. If a
+//! pool that you passed to `with_pool` closes first, the store stops claiming, stores the running handlers' results and closes
+//! its own connections. The bus logs warnings until you stop it. `publish_detached` and admin queries still work, on new
+//! connections.
+//!
+//! # Connection settings
+//!
+//! `bus.transaction` and transactional handlers get the same settings as any sqlx connection to your URL, except for the
+//! following. **The store's values replace those of the URL, the role and the server,** even stricter ones, so set a shorter
+//! `statement_timeout` with `SET LOCAL`. On a pool that you supply, and through a pooler, the store's values end with the
+//! transaction.
+//!
+//! - `statement_timeout`, `idle_in_transaction_session_timeout` and, from PostgreSQL 17, `transaction_timeout`: The bus's
+//!   `transaction_timeout`, or the handler's timeout (plus 1 s if events share the transaction). Unchanged if there is no
+//!   timeout. The server enforces the timeout even if your process stalls.
+//! - `tcp_keepalives_idle`, `tcp_keepalives_interval`, `tcp_keepalives_count` and, from PostgreSQL 14,
+//!   `client_connection_check_interval`: 10 s, 3 s, 3 and 250 ms. The server notices a lost client and releases its locks.
+//! - `relaybus.transaction`: `open`. The store detects a transaction that ended early. Do not change any `relaybus.*` setting.
+//! - `default_transaction_read_only`: `on`, on the store's own pool without a pooler. The transaction itself can write. If the
+//!   transaction ends early, later writes fail instead of committing one by one.
+//!
+//! Outside a transaction, the connections of the store's own pool (`store.pool()`) keep only the keepalives and the connection
+//! check. That pool also changes these sqlx options:
+//!
+//! - `max_connections`, `acquire_timeout`: 16 and 10 s. Ten handlers leave connections for your code, and an exhausted pool is
+//!   reported sooner.
+//! - `test_before_acquire`: Only after 1 s of idleness. The test costs a round trip.
+//! - `statement_cache_capacity`: 0, if prepared statements are off. A pooler would lose your prepared statements too. Add
+//!   `.persistent(false)` to a query that returns a custom type, such as an enum, or sqlx 0.9.1 can fail with
+//!   `unnamed prepared statement does not exist`.
+//! - `extra_float_digits`: Not sent through a pooler. PgBouncer rejects it.
+//!
+//! # Transactions
+//!
+//! - **Isolation.** Unless you request a level, a transaction starts with the session's default. In your own retry loop, call
+//!   `postgres::is_serialization_failure` to recognize SQLSTATE `40001`.
+//! - **Durability.** The store sets `synchronous_commit = on` where its own transactions need it, and never changes it for
+//!   yours.
+//! - **Publishing without an open transaction** fails with `RELAYBUS_TRANSACTION_REQUIRED`. The check adds a round trip to
+//!   each publish if you executed `BEGIN` as raw SQL. With most clients, it also does if the store connects through a pooler
+//!   in transaction mode, or with `prepared_statements(false)`.
+//! - **Statistics.** The store has a fixed number of entries in `pg_stat_statements`, and successful transactions add nothing
+//!   to `xact_rollback`. An empty transaction follows most commits, so `xact_commit` counts more than your transactions.
+//! - **Notifications.** A publish in your own transaction may add a `NOTIFY` to it and take an advisory lock, for which no
+//!   other transaction waits. The events of a very long transaction can wait for the next poll. In each process, four publish
+//!   calls may notify in quick succession, and then one per 10 ms. Further calls cause repeated wake-ups and empty claims, so
+//!   publish a transaction's events with one `publish_all`.
+//! - **Idle connections.** Briefly after a commit, `pg_stat_activity` shows a connection of the store's own pool as
+//!   `idle in transaction`. It holds no locks and no snapshot.
+//!
+//! # Schemas and privileges
+//!
+//! Without `.schema(..)`, two checks keep deployments that differ only in their `search_path` from sharing the tables in
+//! `public`:
+//!
+//! - `setup` creates no tables if the path's first existing schema is not `public`.
+//! - The first bus that starts records that schema, and `start` fails on a bus with another one.
+//!
+//! The errors name both fixes: `.schema("yours")` for separate tables, or `.schema("public")` to share them. The CLI makes
+//! neither check.
+//!
+//! After you rename or copy a schema, run `setup` as the owner of the store's SQL functions, which contain the schema's name.
+//! `start` does this too, if its role owns them and `setup_store` is enabled. Until then, `start` logs a warning, and
+//! `relaybus_publish` fails after a rename, or publishes into the original schema after a copy. Handlers are not affected.
+//!
+//! With `scheduling(true)`, `setup` adds the columns `queue` and `tenant` and an index to `relaybus_deliveries`, and the table
+//! `relaybus_rate_limits`, which gets the grants of `relaybus_pauses`. With `setup_store(false)`, `start` fails if
+//! `relaybus_rate_limits` is missing. While the index is missing or invalid, workers take deliveries in due order. Pauses,
+//! ordering keys and rate limits still apply, but the deliveries of a rate-limited tenant are postponed to the end of the
+//! limit. The table `relaybus_timers` gets the grants of `relaybus_events`.
+//!
+//! A table that is added later keeps the grants of a role that can already access `relaybus_events`. `start` rejects tables
+//! that `PUBLIC` or an anonymous role can read or write. A grant does not count if the role cannot use the schema, or if
+//! row-level security gives it no unconditional policy.
+//!
+//! # Administration
+//!
+//! - **Admin queries** lock no rows. They time out after 10 seconds, or after 5 minutes if they read everything, as an exact
+//!   count does.
+//! - **Admin actions** give priority to workers and publishers. An action that meets locked rows retries for up to 10 seconds.
+//! - **A purge** takes longer with a large backlog, and with many expired events that must stay.
+//!
+//! # Migrations of your own tables
+//!
+//! Clients cache statements and types per connection. After a migration, a correct handler can therefore fail with
+//! `cached plan must not change result type`, `cache lookup failed for type`, or a type mismatch such as
+//! `operator does not exist`. relaybus replaces the pool's connections, and runs the handler again without counting the
+//! attempt.
+//!
+//! A lasting error does count. A lasting type mismatch causes five replacements. A stale plan causes 20, and then one every
+//! ten seconds. No connection is closed unless a new one, with the store's own login, can write. relaybus cannot close
+//! SeaORM's busy connections, so a type mismatch can still cost attempts there. With Diesel, the server's messages must be in
+//! English.
+//!
+//! # Failover and write freezes
+//!
+//! After a failover, the store replaces connections that are read-only or lead to the old primary within seconds, also in a
+//! pool that you passed to `with_pool`. A worker recognizes a promoted standby by its new timeline, which it reads with
+//! `pg_walfile_name`.
+//!
+//! If you turn on `default_transaction_read_only` in the server's configuration, open transactions finish, and handlers begin
+//! no writable one after half a second. Once the workers have missed a lease renewal, `relaybus status` reports that the
+//! database is read-only. It cannot see the freeze through a standby, or with a role that has its own value for that setting.
+//! Workers log each failed write, and their readiness can alternate.
+//!
+//! # Lost and silent connections
+//!
+//! A worker that loses the connection with its liveness lock continues on another one. Once its lease has ended, a dispatcher
+//! tries to reach the server about once per `poll_interval`. The store replaces idle connections that the server or a proxy
+//! has closed, as with `idle_session_timeout`.
+//!
+//! When a statement or transaction has lasted ten seconds, the store looks for it in `pg_stat_activity`, with at most one
+//! query per five seconds. Slow work continues until its own timeout, if it has one. Work that the server is not running fails
+//! with a retryable error, and a handler runs again. A statement also fails after the server has been unreachable for 80 to 95
+//! s. A commit that fails in either way may have succeeded. A `bus.transaction` with a timeout waits at most five more seconds
+//! for its rollback. A handler's rollback has no such limit, so that its retry does not overlap with a statement that is still
+//! running.
+//!
+//! Handlers, publishing, the inbox, timers and schedules resume within 75 s once new connections succeed. Recovery can take
+//! longer in these cases:
+//!
+//! - The server outlives the connection of a transaction without a timeout. It can keep the transaction and its locks for 15
+//!   minutes, or longer behind a pooler, and relaybus never ends a backend. Give the handler a `timeout`, or set the server's
+//!   `idle_in_transaction_session_timeout` or `tcp_user_timeout`.
+//! - Your own queries hang outside the bus's transactions, and fill the pool. Give them timeouts. A pool that you supply also
+//!   needs the checklist's TCP setting.
+//! - Other long work began within about 15 s, because the store recognizes its own by the start time. For a publish in your
+//!   own transaction, any older work can be mistaken for it. Set a timeout on the call.
+//! - Another role has a long transaction open in the same database, such as a dump. PostgreSQL hides its start time, and it
+//!   could be the store's own work from before a rotation of the database user, so the store waits until it ends. Beside
+//!   another role's short transactions, the 75 s still hold. Set a timeout on the call. Or grant `pg_read_all_stats` to the
+//!   store's user, which also lets that user read other roles' statements.
+//! - A publish is large. It gets ten more seconds per megabyte.
+//! - The deployment lacks one of the settings that `relaybus::docs::postgres_failures` lists.
+//!
+//! # Poolers
+//!
+//! In these cases, a publish needs a second connection. Behind a pooler, the publish fails with a retryable error if it gets
+//! none within seconds.
+//!
+//! - The subscriptions have changed since a repeatable read or serializable transaction took its snapshot. The error is
+//!   `Error::SerializationFailure`, so `transaction_at` and `#[transaction]` run the transaction again.
+//! - The transaction's role lacks its privileges, or row-level security applies to the store's tables. A repeatable read or
+//!   serializable transaction also needs `SELECT` on `relaybus_meta`.
+//! - The event has a handler that is new to the database, and the bus was not started.
+//!
+//! **If several poolers share one address, a long wait in one pooler's queue can look like a silent connection.** The store's
+//! check can reach the server through another pooler, and does not find the queued statement there. After about 16 s, the
+//! publish then fails with a retryable error, which says that the connection was lost. Retry the transaction, or give each
+//! process the address of one pooler. The same can happen after a rotation of the database user, because PgBouncer has a
+//! separate queue for each user.
+//!
+//! `listen_url` also works with `with_pool` and `transactions_on`. When you add it, remove `WakeUpMode::Poll` from the
+//! publishers too, or they send no wake-ups.
+//!
+//! After a database restart, PgBouncer rejects queries for its `server_login_retry`, by default 15 seconds. With the default
+//! options but a pool of 8, each process can open 20 connections to the pooler, which count toward its `max_client_conn`.
+//!
+//! In session mode with a `default_pool_size` of 15, a process and its replacement fit with `max_connections(2)` and
+//! `concurrency(1)`. When that pool is full, a call that needs a new connection fails after ten seconds. But `start`, and
+//! transactions on a sqlx pool that you supply, wait until PgBouncer's `query_wait_timeout`, by default two minutes. Other
+//! clients wait for a minute.
+//!
+//! # Copies of the database
+//!
+//! After a move by logical replication, `relaybus setup` advances the sequences. `start` makes only a cheaper check, which can
+//! miss a lagging sequence if no delivery is waiting. `start` fails with the statement to run if its role may not advance a
+//! sequence. A process that keeps running while its connections move to the new server checks nothing, and neither does
+//! `relaybus_publish`. Run `relaybus setup` before they can publish there.
+//!
+//! A copy made with `pg_dump --schema-only` lacks the rows of `relaybus_meta`. Run `relaybus setup` on it before you start a
+//! bus with `setup_store(false)`. If a copy lacks some of the tables, as after `pg_dump -T`, run the SQL from
+//! `relaybus setup --print`.
+//!
+//! # The SQL function `relaybus_publish`
+//!
+//! A key can have 1 to 65,536 bytes, and an id 1 to 1,024. A generated id is a UUID of version 7. Events that SQL and Rust
+//! publish with the same key share one order. The message of SQLSTATE `22023` begins with `RELAYBUS_EVENT_VALIDATION`, and
+//! that of `23505` with `RELAYBUS_EVENT_ID_CONFLICT`. A payload that contains `\u0000` or an unpaired surrogate is rejected
+//! with PostgreSQL's own JSON error.
 //!
 //! # Invariant
 //!

@@ -25,8 +25,7 @@
 //! A bus call that opens its own write transaction (`publish_detached`, `transaction`, `drain`) would deadlock
 //! inside another transaction on the same file. In a `bus.transaction` closure, a `#[transaction]` function or a
 //! transactional handler, such a call fails immediately with `RELAYBUS_TRANSACTION_REQUIRED`. The bus cannot detect
-//! this mistake after `bus.begin()` or in a spawned task. There the call fails after SQLite's busy timeout of five
-//! seconds.
+//! this mistake after `bus.begin()` or in a spawned task. There the call fails only after ten seconds or more.
 //!
 //! The bus rejects a transaction that belongs to a store on a different file. It cannot check a connection that you
 //! opened yourself. If you publish through a connection to a different file that also has relaybus tables, the
@@ -40,6 +39,84 @@
 //! - *Cancelling `publish_all`.* The call writes its events in several groups. If its future is dropped midway, for
 //!   example by `select!` or a timeout, the groups already written stay in your transaction and would commit with
 //!   it. Roll the transaction back in that case.
+//!
+//! # Connection settings
+//!
+//! The connections of `reader`, `bus.transaction` and transactional handlers differ from a default sqlx connection only as
+//! follows.
+//!
+//! - `journal_mode`: WAL, which applies to the whole file. Readers do not block the writer.
+//! - `synchronous`, `fullfsync`: `FULL` and on, or `NORMAL` and off. They follow the durability.
+//! - `checkpoint_fullfsync`: On. A power failure on macOS cannot corrupt the file.
+//! - `journal_size_limit`: 64 MiB. The log shrinks after a large transaction.
+//! - `temp_store`: Memory. The store needs no temporary directory. Your large sorts and temporary tables use memory too.
+//! - sqlx's statement log: Off. It would include the store's own long statements.
+//! - sqlx's statement cache and row buffer: 128 and 1,024. The store's statements and claims fit in.
+//!
+//! The store reuses a connection unless your code left a temporary table or an attached database on it, or changed
+//! `busy_timeout`, `case_sensitive_like`, `foreign_keys`, `ignore_check_constraints`, `locking_mode`, `query_only`,
+//! `recursive_triggers`, `synchronous` or `writable_schema`. Any other pragma, such as `cache_size`, also applies to later
+//! transactions, so reset it yourself.
+//!
+//! After a migration, the store clears these connections' cached statements. Your own pool does not, so `SELECT *` can then
+//! fail or return values under the wrong names there. Name the columns instead.
+//!
+//! # Waiting for the write lock
+//!
+//! During a backlog, a worker takes regular breaks, in which connections outside the store can write. That costs up to a sixth
+//! of the worker's throughput, or a third while others write during the breaks. A request that collides with another one in a
+//! break waits for the next, so it can take seconds, and on an overloaded machine, or beside many busy processes, it can still
+//! time out. If such a pool is in another container, a worker takes breaks only while a process that has published through
+//! that pool is running.
+//!
+//! `bus.transaction` waits for the transactions and breaks ahead of it: about one transactional call per busy worker process.
+//! It fails after five seconds, or ten if it has queued behind another process. A process's turn is one transaction, or 200 ms
+//! if it waited over 250 ms. A process that freezes in the queue delays the others' transactional handlers by five seconds and
+//! their other writes by 250 ms (repeatedly during those seconds, if they collide), and then each write by 20 ms.
+//!
+//! If your transactions in several processes take or wait over 250 ms, they leave the lock free for about a tenth of the time,
+//! so that connections which poll can write. A connection that writes almost continuously then gets most of the time.
+//!
+//! While another transaction holds the lock for long, workers keep the results of finished calls. `relaybus status` cannot
+//! name a lock holder that runs in another container.
+//!
+//! # Disk syncs
+//!
+//! With `Durability::Full`, an event with a transactional handler costs two syncs: one for the publisher's commit, and one for
+//! the handler's. Its claim needs none. If a power failure undoes that claim, it undoes the handler's writes too, and the
+//! delivery runs again without counting an attempt. The claim for any other handler costs a third sync, which many deliveries
+//! share during a backlog. With `Durability::Normal`, each transaction is lost as a whole, so your rows, the events and the
+//! delivery completions stay consistent.
+//!
+//! On macOS, checkpoints flush the drive's cache with `F_FULLFSYNC`. So do commits, unless you choose `Durability::Normal`.
+//!
+//! # Files
+//!
+//! - `build` rejects a file with another application's `application_id`, unless it already has the store's tables.
+//! - Read permission is enough for the lock files of another user. A process that cannot open one warns once.
+//! - A copy under another name still lists the workers of the original. A worker on the copy takes over their deliveries when
+//!   their leases end. A restore also restores the subscriptions.
+//! - macOS and Windows may not report writes to an open file, and the store cannot see other connections there.
+//! - On Windows, SQLite locks a path of over 240 characters like a network share, which can fail or let the write-ahead log
+//!   grow.
+//!
+//! # Administration
+//!
+//! - Admin queries use separate connections, take no lock and never create a missing file. Admin actions write in short
+//!   transactions, so workers can continue between them.
+//! - Unless you ask for an exact count, the counts of a large backlog with ordering keys can be lower bounds.
+//! - `give-up` is rejected while an earlier delivery with the same key is running its first attempt. The worker may have
+//!   claimed both together. Pause the key, wait for the running attempt to end, and try again.
+//!
+//! Changing the store's tables by hand has these results:
+//!
+//! - Delete an event that has a delivery: The delivery becomes a dead letter of the type `deleted`. Discard it by its handler
+//!   or error group, because its event id is gone.
+//! - Delete the newest event while it has a delivery: The next event reuses its number, and can be handled twice.
+//! - Delete the head of a key from `relaybus_ready`: Its followers stall, and later run out of order.
+//! - Delete a row of `relaybus_sessions`: The next worker that starts frees its deliveries.
+//! - Change a delivery's `due_at`: Unless you also set `moved = 1`, purging and erasing overlook the delivery, and can remove
+//!   its event or payload.
 //!
 //! # Implementation
 //!

@@ -159,7 +159,7 @@ impl SqliteStoreBuilder {
         self.common(path).read_only(true)
     }
 
-    /// Returns the options that all connections share. Application code runs on these connections, so the manual must
+    /// Returns the options that all connections share. Application code runs on these connections, so the rustdoc must
     /// list every difference from sqlx's defaults.
     fn common(&self, path: &Path) -> SqliteConnectOptions {
         use sqlx::ConnectOptions as _;

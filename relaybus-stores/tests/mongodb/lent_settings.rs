@@ -1,6 +1,6 @@
 //! Compares the client and the sessions that the store lends to application code with the driver's own for the same URL.
 //!
-//! Each difference must be listed here and in `docs/stores/mongodb.md`.
+//! Each difference must be listed here and in the module documentation of `src/mongodb/mod.rs`.
 
 use std::collections::BTreeMap;
 use std::fmt::Debug;
@@ -256,10 +256,10 @@ async fn client_options_differ_from_the_drivers_defaults_only_as_documented() {
 }
 
 #[test]
-fn the_manual_lists_every_setting_that_the_store_overrides() {
-    let page: &str = include_str!("../../../docs/stores/mongodb.md");
-    let (_, section) = page.split_once("### Session settings").unwrap();
-    let section: &str = section.split("\n#").next().unwrap();
+fn the_rustdoc_lists_every_setting_that_the_store_overrides() {
+    let page: &str = include_str!("../../src/mongodb/mod.rs");
+    let (_, section) = page.split_once("//! # Session settings").unwrap();
+    let section: &str = section.split("\n//! #").next().unwrap();
     let all = [POOL, SNAPSHOT, PRIMARY, MAJORITY, BUS_TIMEOUT, REUSED];
     for (path, _) in all.concat() {
         let name: &str = path.rsplit('.').next().unwrap();

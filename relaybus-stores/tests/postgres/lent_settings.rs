@@ -1,6 +1,6 @@
 //! Compares the connections that the store lends to application code with a default sqlx connection to the same URL.
 //!
-//! Each difference must be listed here and in `docs/stores/postgres.md`.
+//! Each difference must be listed here and in the module documentation of `src/postgres/mod.rs`.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
@@ -250,10 +250,10 @@ async fn the_stores_pool_overrides_only_the_documented_sqlx_options() {
 }
 
 #[test]
-fn the_manual_lists_every_setting_that_the_store_overrides() {
-    let page: &str = include_str!("../../../docs/stores/postgres.md");
-    let (_, section) = page.split_once("### Connection settings").unwrap();
-    let section: &str = section.split("\n#").next().unwrap();
+fn the_rustdoc_lists_every_setting_that_the_store_overrides() {
+    let page: &str = include_str!("../../src/postgres/mod.rs");
+    let (_, section) = page.split_once("//! # Connection settings").unwrap();
+    let section: &str = section.split("\n//! #").next().unwrap();
     let settings = [MARKER, LIVENESS, GUARD, BUS_TIMEOUT, HANDLER_TIMEOUT].concat();
     let options: [&str; 4] = [
         "statement_cache_capacity",

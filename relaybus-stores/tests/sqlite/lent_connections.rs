@@ -1,4 +1,4 @@
-//! The connections that application code gets behave like sqlx's own, apart from the differences that the manual lists.
+//! The connections that application code gets behave like sqlx's own, apart from the differences that the rustdoc lists.
 
 use std::collections::BTreeMap;
 
@@ -11,7 +11,7 @@ use sqlx::{AssertSqlSafe, ConnectOptions, Connection, Executor, Row};
 
 use crate::kit::{Fixture, at, execute, fresh};
 
-const PAGE: &str = include_str!("../../../docs/stores/sqlite.md");
+const PAGE: &str = include_str!("../../src/sqlite/mod.rs");
 
 /// The pragmas that run an action or describe the file, and are therefore no settings.
 const NO_SETTINGS: [&str; 8] = [
@@ -91,7 +91,7 @@ async fn only_the_listed_settings_differ_from_those_of_sqlx() {
         for name in intended.split(' ') {
             assert!(
                 PAGE.contains(&format!("`{name}`")),
-                "the manual omits {name}"
+                "the rustdoc omits {name}"
             );
         }
     }
