@@ -239,9 +239,9 @@ impl KafkaOptions {
 
     /// Like [`set`](Self::set), but only for the consumer. An example is `session.timeout.ms`.
     ///
-    /// The consumer fetches at most 4 MiB at a time, or one larger record batch, and decompresses all of it at once.
+    /// The consumer fetches at most 64 KiB at a time, or one larger record batch, and decompresses all of it at once.
     /// Its memory use therefore grows with your compression ratio and the number of brokers.
-    /// `consumer_set("queued.max.messages.kbytes", ..)` changes the limit.
+    /// `consumer_set("fetch.max.bytes", ..)` changes the limit.
     pub fn consumer_set(mut self, name: impl Into<String>, value: impl Into<String>) -> Self {
         self.settings.consumer.push((name.into(), value.into()));
         self

@@ -435,6 +435,29 @@ impl<S: EventStore> RelayBusBuilder<S> {
 
     /// Subscribes to `destinations` (topics or queues) on the transport named `transport`. Received events are stored
     /// and delivered to this bus's local handlers.
+    ///
+    /// The inbox drops a message that duplicates a stored event:
+    ///
+    /// - If the message states a source, the id and the source must match. The source can be a CloudEvents attribute, a field
+    ///   that the codec maps, or AMQP's `app_id` property.
+    /// - If it states no source, the id and either the destination or the payload must match. A mirrored or replayed message
+    ///   is therefore a duplicate. A sealed or erased payload counts as the same.
+    /// - If it has no id, the codec uses its Kafka or NATS position. The position, the record time and the payload must then
+    ///   match, so records of another cluster or a recreated topic are new events.
+    ///
+    /// A message whose id is stored under another type is invalid, unless that is a former name of the same type. The
+    /// service's own events come back as duplicates, provided that this bus has the route's `source`.
+    ///
+    /// The broker gives each message to only one process of a service. During a rolling deployment, an old process can
+    /// therefore receive an event type that only the new version handles. It stores the event with a delivery for every
+    /// subscribed handler. For a type without one, it also looks in the reports of running workers that have the same
+    /// `source`, which costs a few queries per batch. An explicit `durable_subscriptions(true)` skips that search.
+    ///
+    /// If a received event's type has no handler, the process acknowledges the message without storing it, unless it handles
+    /// another version of that type, or the service has no handler yet. Such a stored event has the header
+    /// `relaybus-received`. The process logs one warning for each such type. If the codec can still read the type, a skipped
+    /// payload need not be JSON, so a topic can carry Avro events that your service does not handle. A type that is not a
+    /// valid relaybus name is skipped too. The warning shows `com.example.Parcel#Lost` as `invalid:com.example.Parcel_Lost`.
     pub fn receive_from<D: Into<String>>(
         mut self,
         transport: impl Into<String>,
@@ -451,6 +474,13 @@ impl<S: EventStore> RelayBusBuilder<S> {
     /// Sets whether a received event takes the ordering key, the priority and the tenant that its type declares from
     /// its payload, if the message does not carry them. A value in the message wins. Defaults to `true`.
     /// Pass `false` if the senders omit keys on purpose. See [Ordering](crate::docs::brokers#ordering).
+    ///
+    /// The payload is used even if the publisher called `without_key`. An event is stored without a key in these cases:
+    ///
+    /// - The payload does not parse. The bus logs one warning per event type, and the delivery fails.
+    /// - The key is empty, is too long or contains NUL, or its closure panics. The bus logs one warning per event type.
+    /// - The process does not know the Rust type from a handler, a route or a linked `#[consumer]`, as in a rolling
+    ///   deployment. The bus logs one warning per event type, unless a `Handler::raw` of this bus takes it.
     pub fn keys_from_payloads(mut self, enabled: bool) -> Self {
         self.options.keys_from_payloads = enabled;
         self

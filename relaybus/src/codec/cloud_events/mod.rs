@@ -36,7 +36,7 @@ const NO_DATA: &str = "null";
 ///
 /// When decoding, `dataschema` and extension attributes such as `ce_traceparent` become headers of the event. A Kafka
 /// record's key is the ordering key, and a subject that differs from it becomes the header `subject`. An event without
-/// data has the payload `null`.
+/// data has the payload `null`, which a unit struct accepts. The codec also reads JSON from `data_base64`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum CloudEvents {
     /// Binary mode: attributes are message headers, and the payload is the body. Decoding also accepts a message
