@@ -144,7 +144,7 @@ async fn compare_reads(bus: RelayBus) {
     });
     check("plan", plan.await.unwrap());
     let erasure = peak_of(async {
-        let action = Action::erase_key("archive".parse().unwrap());
+        let action = Action::erase_key(relaybus::event::OrderingKey::new("archive").unwrap());
         let (plan, actor) = (
             admin.plan(action).await.unwrap(),
             relaybus::admin::Actor::new("maria"),
