@@ -20,6 +20,9 @@ pub(crate) enum Traffic {
     Orders,
     /// Orders that each carry one of the quickstart's webhooks, as fast as possible.
     Webhooks,
+    /// Orders from twice as many publishers, which open no transaction.
+    #[allow(dead_code, reason = "no peer runs this scenario")]
+    Detached,
 }
 
 /// Calls `publish` once for each of `events` orders, from [`PUBLISHERS`] tasks, and returns the seconds
@@ -38,7 +41,11 @@ where
     let mut tasks: JoinSet<Result<(), Failure>> = JoinSet::new();
     let webhooks: Vec<&str> = WEBHOOKS.lines().collect();
     let started: Instant = Instant::now();
-    for _ in 0..PUBLISHERS {
+    let publishers: usize = match traffic {
+        Traffic::Orders | Traffic::Webhooks => PUBLISHERS,
+        Traffic::Detached => 2 * PUBLISHERS,
+    };
+    for _ in 0..publishers {
         let next: Arc<AtomicUsize> = Arc::clone(&next);
         let publish: P = publish.clone();
         let webhooks: Vec<&str> = webhooks.clone();
@@ -50,7 +57,7 @@ where
                 }
                 let mut order: Order = Order::new(number, keys);
                 match traffic {
-                    Traffic::Orders => {}
+                    Traffic::Orders | Traffic::Detached => {}
                     Traffic::Webhooks => {
                         order.webhook = serde_json::from_str(webhooks[number % webhooks.len()])?;
                     }

@@ -1,5 +1,5 @@
 //! The settings of the peers in the headline workload, each with an environment variable that overrides it.
-//! The peers compile this file to read the values, and the benchmark compiles it to detect an override.
+//! The peers compile this file to read the values, and the benchmark compiles it to set them after its calibration.
 
 use std::error::Error;
 use std::num::NonZeroUsize;
@@ -13,9 +13,6 @@ pub(crate) const RIVERQUEUE_WORKERS: Setting =
 /// The cooldown of River's own benchmark. Its default of 100 ms would cap 100 workers at 1,000 jobs per second.
 pub(crate) const RIVERQUEUE_COOLDOWN: Setting =
     Setting::new("RELAYBUS_BENCH_RIVERQUEUE_COOLDOWN_MS", 2);
-/// The cooldown beside publishers at full speed, where frequent fetches find few jobs and waste CPU time.
-pub(crate) const RIVERQUEUE_COMBINED_COOLDOWN: Setting =
-    Setting::new(RIVERQUEUE_COOLDOWN.variable, 60);
 /// The poll interval of River's own benchmark.
 pub(crate) const RIVERQUEUE_POLL: Setting = Setting::new("RELAYBUS_BENCH_RIVERQUEUE_POLL_MS", 20);
 /// The events per transaction. The default of obix is also the batch size of the other contenders.
@@ -30,8 +27,7 @@ pub(crate) const OBIX_PAGE: Setting = Setting::new("RELAYBUS_BENCH_OBIX_PAGE_SIZ
 pub(crate) const RELAY_POLL: Setting = Setting::new("RELAYBUS_BENCH_RELAY_POLL_MS", 20);
 
 /// Every setting. A run that overrides one of them does not save its results.
-pub(crate) const ALL: [Setting; 9] = [
-    RIVERQUEUE_COMBINED_COOLDOWN,
+pub(crate) const ALL: [Setting; 8] = [
     RIVERQUEUE_WORKERS,
     RIVERQUEUE_COOLDOWN,
     RIVERQUEUE_POLL,

@@ -1,11 +1,9 @@
 //! The version and the settings of SQLite, and the group `sqlite-scheduling`.
 
-use std::path::Path;
 use std::sync::Arc;
 
 use relaybus::store::AnyStore;
 use relaybus_stores::SqliteStore;
-use relaybus_stores::sqlite::{Durability, SqliteStoreBuilder};
 use sqlx::ConnectOptions;
 use sqlx::sqlite::{SqliteConnectOptions, SqliteConnection};
 
@@ -25,13 +23,6 @@ pub(crate) fn version() -> Result<String, relaybus::BoxError> {
     })
 }
 
-/// A store with the settings that the saved results were measured with.
-pub(crate) fn builder(path: &Path) -> SqliteStoreBuilder {
-    SqliteStore::builder(path)
-        .durability(Durability::Normal)
-        .foreign_keys(false)
-}
-
 /// Priorities and tenants.
 pub(crate) fn scheduling(smoke: bool) -> Outcome {
     runtime()?.block_on(scheduling::measure(tempfile::tempdir()?, smoke))
@@ -46,7 +37,7 @@ impl scheduling::Database for tempfile::TempDir {
     }
 
     async fn open(&self, scheduling: bool) -> Result<AnyStore, relaybus::BoxError> {
-        let builder = builder(&self.path().join("bench.db")).scheduling(scheduling);
+        let builder = SqliteStore::builder(self.path().join("bench.db")).scheduling(scheduling);
         Ok(AnyStore::new(Arc::new(builder.build().await?)))
     }
 }

@@ -90,6 +90,6 @@ pub(crate) async fn publish(path: &Path, time: Duration) -> Result<(), BoxError>
 }
 
 async fn bus(path: &Path) -> Result<RelayBus<SqliteStore>, BoxError> {
-    let builder = RelayBus::builder(crate::sqlite::builder(path).build().await?);
+    let builder = RelayBus::builder(SqliteStore::open(path).await?);
     Ok(builder.handlers(handlers![record]).build()?)
 }

@@ -27,6 +27,9 @@ impl Link {
             | Scenario::Backlog(_)
             | Scenario::ThousandKeys
             | Scenario::HotKey
+            | Scenario::SlowSyncs
+            | Scenario::Detached
+            | Scenario::DetachedSlowSyncs
             | Scenario::NoKeys
             | Scenario::PerSecond(_)
             | Scenario::TwoPublishes

@@ -7,6 +7,7 @@
 #[path = "../../peers/arrivals.rs"]
 pub(crate) mod arrivals;
 pub(crate) mod bus;
+mod calibration;
 pub(crate) mod drain;
 #[cfg(any(feature = "mongodb", feature = "postgres"))]
 pub(crate) mod link;
@@ -27,8 +28,9 @@ use relaybus::BoxError;
 
 use crate::effort::{Effort, Watch, rate_and_cpu, speedups};
 use crate::figures::{Figure, Outcome, alternating};
+use calibration::Choice;
 use drain::TotalsReader;
-use publishers::Traffic;
+pub(crate) use publishers::Traffic;
 use settings::{Names, Settings};
 
 /// The number of events per transaction in the hand-written relays.
@@ -43,16 +45,20 @@ const BASELINES: &[&str] = &[
     "hand-written",
     "hand-written-locked",
     "hand-written-single",
+    "limit-inline",
 ];
 /// The same for the contenders whose names start with `client-`.
 const CLIENT_BASELINES: &[&str] = &["relaybus"];
 /// The names of the scenarios, in the order in which they run.
-const SCENARIOS: [(Scenario, &str); 15] = [
+const SCENARIOS: [(Scenario, &str); 18] = [
     (Scenario::Unique, "unique-keys"),
     (Scenario::Unanalyzed, "unique-keys-unanalyzed"),
     (Scenario::Backlog(5_000), "backlog-5000"),
     (Scenario::Backlog(20_000), "backlog-20000"),
     (Scenario::UniqueLatency, "unique-keys-latency"),
+    (Scenario::SlowSyncs, "slow-syncs"),
+    (Scenario::Detached, "detached"),
+    (Scenario::DetachedSlowSyncs, "detached-slow-syncs"),
     (Scenario::NoKeys, "no-keys"),
     (Scenario::ThousandKeys, "1000-keys"),
     (Scenario::HotKey, "hot-key"),
@@ -83,6 +89,12 @@ pub(crate) enum Scenario {
     Backlog(usize),
     /// Each event has its own ordering key, and a proxy adds 1 ms to each round trip.
     UniqueLatency,
+    /// Like `Unique`, with 2 ms added to each of SQLite's syncs.
+    SlowSyncs,
+    /// Like `Unique`, but 16 publishers store their events without an order or a transaction.
+    Detached,
+    /// Like `Detached`, with 2 ms added to each of SQLite's syncs.
+    DetachedSlowSyncs,
     /// Like `Unique`, but the events of the backlog have no ordering key.
     NoKeys,
     /// The events cycle through 1,000 ordering keys, and the connection is direct.
@@ -135,6 +147,8 @@ pub(crate) struct Cell {
     pub(crate) events: usize,
     /// The arrivals at the measured rate that follow the warm-up's burst.
     pub(crate) steady_warm_up: usize,
+    /// The settings that the calibration chose for a peer.
+    pub(crate) choice: Choice,
 }
 
 impl Cell {
@@ -146,6 +160,9 @@ impl Cell {
             | Scenario::Backlog(_)
             | Scenario::UniqueLatency
             | Scenario::RoundTrips
+            | Scenario::SlowSyncs
+            | Scenario::Detached
+            | Scenario::DetachedSlowSyncs
             | Scenario::NoKeys
             | Scenario::Webhooks
             | Scenario::PerSecond(_)
@@ -159,6 +176,7 @@ impl Cell {
     pub(crate) fn traffic(self) -> Traffic {
         match self.scenario {
             Scenario::Webhooks => Traffic::Webhooks,
+            Scenario::Detached | Scenario::DetachedSlowSyncs => Traffic::Detached,
             _ => Traffic::Orders,
         }
     }
@@ -271,6 +289,12 @@ pub(crate) async fn compare<K: Copy>(
     for (variable, value) in &settings.overrides {
         println!("`{variable}` is {value}, so this run does not save its results");
     }
+    for series in all.iter_mut().filter(|_| settings.calibrates()) {
+        let (name, kind): (String, K) = (series.name(), series.kind);
+        let trial = async |cell: Cell| measure(kind, cell).await;
+        series.cell.choice =
+            calibration::best(&name, series.names.contender, series.cell, trial).await?;
+    }
     for round in 0..settings.rounds {
         for series in alternating(round, &mut all) {
             if round > 0 && series.cell.scenario == Scenario::RoundTrips {
@@ -326,6 +350,7 @@ fn select<K: Copy>(contenders: &[&Contender<K>], settings: &Settings) -> Vec<Ser
                             phase,
                             events: settings.events(phase, default),
                             steady_warm_up: 0,
+                            choice: &[],
                         },
                         rounds: Vec::new(),
                     });
@@ -369,6 +394,17 @@ impl<K> Series<K> {
                 &format!("{name}, read calls of this process"),
                 reads,
                 "per event",
+            ));
+        }
+        for (setting, value) in self.cell.choice {
+            let setting: String = setting
+                .variable
+                .trim_start_matches("RELAYBUS_BENCH_")
+                .to_lowercase();
+            figures.push(Figure::new(
+                &format!("{name}, {setting}"),
+                *value as f64,
+                "setting",
             ));
         }
         let details = self.rounds.iter().take(1).flat_map(|round| &round.details);

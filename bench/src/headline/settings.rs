@@ -29,7 +29,7 @@ const PARTS: [Part; 6] = [
     Part {
         suffix: "combined",
         phase: "combined",
-        scenarios: &["unique-keys"],
+        scenarios: &["unique-keys", "slow-syncs"],
     },
     Part {
         suffix: "variants",
@@ -122,7 +122,10 @@ impl Settings {
                 .into_iter()
                 .partition(|&figure| part.contains(name(figure)));
             remaining = others;
-            if !own.is_empty() && part.scenarios.iter().all(|one| allows(scenarios, one)) {
+            // Only SQLite runs the scenarios with slow syncs.
+            let is_needed = |one: &&&str| group.starts_with("sqlite") || **one != "slow-syncs";
+            let mut needed = part.scenarios.iter().filter(is_needed);
+            if !own.is_empty() && needed.all(|one| allows(scenarios, one)) {
                 run.save(&format!("{group}-{}", part.suffix), self.rounds, &own, &[])?;
             }
         }
@@ -130,6 +133,11 @@ impl Settings {
             run.save(group, self.rounds, &remaining, notes)?;
         }
         Ok(())
+    }
+
+    /// Whether the run chooses the settings of the peers.
+    pub(crate) fn calibrates(&self) -> bool {
+        !self.smoke && self.overrides.is_empty()
     }
 
     /// Whether the cell passes the filters.

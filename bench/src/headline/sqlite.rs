@@ -1,5 +1,5 @@
 //! The group `sqlite-headline`: relaybus and a hand-written outbox, both in WAL mode with
-//! `synchronous = NORMAL`.
+//! `synchronous = FULL`.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -11,15 +11,15 @@ use sqlx::sqlite::{SqliteConnectOptions, SqliteJournalMode, SqlitePoolOptions, S
 use sqlx::{ConnectOptions as _, Connection as _, Executor as _, SqliteConnection, SqlitePool};
 use tempfile::TempDir;
 
-use super::Scenario::{HotKey, PerSecond, Unique};
+use super::Scenario::{Detached, DetachedSlowSyncs, HotKey, PerSecond, SlowSyncs, Unique};
 use super::bus::{self, HandlerForm, OrderPlaced};
 use super::drain::{self, TotalsReader};
 use super::order::{Order, Total, totals};
 use super::settings::Settings;
 use super::tuning::RELAY_POLL;
 use super::{
-    Cell, Contender, Measurement, Phase, RELAY_BATCH, arrivals, compare, ordinary, time_effects,
-    time_publishers,
+    Cell, Contender, Measurement, Phase, RELAY_BATCH, Traffic, arrivals, compare, ordinary,
+    time_effects, time_publishers,
 };
 use crate::figures::Outcome;
 use crate::runtime::runtime;
@@ -28,6 +28,13 @@ const TABLES: &str = "\
     CREATE TABLE orders (id INTEGER PRIMARY KEY, customer TEXT NOT NULL, amount INTEGER NOT NULL);
     CREATE TABLE totals (customer TEXT PRIMARY KEY, amount INTEGER NOT NULL, events INTEGER NOT NULL);
     CREATE TABLE outbox (id INTEGER PRIMARY KEY, payload TEXT NOT NULL);";
+
+const PUBLISH: &[(super::Scenario, usize)] = &[
+    (Unique, 5_000),
+    (Detached, 5_000),
+    (DetachedSlowSyncs, 1_000),
+];
+const COMBINED: &[(super::Scenario, usize)] = &[(Unique, 4_000), (SlowSyncs, 500)];
 
 #[derive(Clone, Copy, Debug)]
 enum Kind {
@@ -42,22 +49,22 @@ const CONTENDERS: &[&Contender<Kind>] = &[
         name: "hand-written-single",
         kind: Kind::HandWritten(1),
         publish: &[],
-        handle: &[(Unique, 20_000), (HotKey, 20_000)],
-        combined: &[(Unique, 4_000)],
+        handle: &[(Unique, 5_000), (HotKey, 5_000)],
+        combined: COMBINED,
         ordinary: &[],
     },
     &Contender {
         name: "relaybus",
         kind: Kind::Relaybus(HandlerForm::Single),
-        publish: &[(Unique, 20_000)],
-        handle: &[(Unique, 20_000), (HotKey, 20_000)],
-        combined: &[(Unique, 4_000)],
+        publish: PUBLISH,
+        handle: &[(Unique, 5_000), (HotKey, 5_000)],
+        combined: COMBINED,
         ordinary: &[(PerSecond(20), 120)],
     },
     &Contender {
         name: "hand-written",
         kind: Kind::HandWritten(RELAY_BATCH),
-        publish: &[(Unique, 20_000)],
+        publish: PUBLISH,
         handle: &[(Unique, 20_000), (HotKey, 25_000)],
         combined: &[],
         ordinary: &[(PerSecond(20), 120)],
@@ -87,7 +94,11 @@ pub(crate) fn run(settings: &Settings) -> Outcome {
 
 async fn measure(kind: Kind, cell: Cell) -> Result<Measurement, BoxError> {
     let folder: TempDir = tempfile::tempdir()?;
-    let path: PathBuf = folder.path().join("headline.db");
+    // `slow_syncs.c` recognizes the file by its name.
+    let path: PathBuf = folder.path().join(match cell.scenario {
+        SlowSyncs | DetachedSlowSyncs => "slow-syncs.db",
+        _ => "headline.db",
+    });
     let mut reader: SqliteConnection = options(&path).connect().await?;
     reader.execute(TABLES).await?;
     let measured: Measurement = match kind {
@@ -112,12 +123,12 @@ fn options(path: &Path) -> SqliteConnectOptions {
         .filename(path)
         .create_if_missing(true)
         .journal_mode(SqliteJournalMode::Wal)
-        .synchronous(SqliteSynchronous::Normal)
+        .synchronous(SqliteSynchronous::Full)
         .disable_statement_logging()
 }
 
 async fn relaybus(path: &Path, form: HandlerForm, cell: Cell) -> Result<Measurement, BoxError> {
-    let store: SqliteStore = crate::sqlite::builder(path).build().await?;
+    let store: SqliteStore = SqliteStore::open(path).await?;
     store.setup().await?;
     let builder = RelayBus::builder(store.clone()).observer(bus::claim_counter());
     let bus: RelayBus<SqliteStore> = match form {
@@ -127,7 +138,7 @@ async fn relaybus(path: &Path, form: HandlerForm, cell: Cell) -> Result<Measurem
     }
     .build()?;
     let shared: RelayBus<SqliteStore> = bus.clone();
-    let publish = move |order: Order| publish(shared.clone(), order);
+    let publish = move |order: Order| publish(shared.clone(), order, cell.traffic());
     if cell.phase == Phase::Publish {
         let effort = time_publishers(cell, publish).await?;
         store.parts().backend.close().await?;
@@ -150,7 +161,15 @@ async fn relaybus(path: &Path, form: HandlerForm, cell: Cell) -> Result<Measurem
     Ok(Measurement::new(effort, None))
 }
 
-async fn publish(bus: RelayBus<SqliteStore>, order: Order) -> Result<(), BoxError> {
+async fn publish(
+    bus: RelayBus<SqliteStore>,
+    order: Order,
+    traffic: Traffic,
+) -> Result<(), BoxError> {
+    if matches!(traffic, Traffic::Detached) {
+        bus.publish_detached(OrderPlaced::from(order)).await?;
+        return Ok(());
+    }
     bus.transaction(async |tx| -> Result<(), BoxError> {
         insert_order(&order, tx).await?;
         bus.publish(tx, OrderPlaced::from(order)).await?;
@@ -188,7 +207,7 @@ async fn hand_written(
         .connect_with(options(path))
         .await?;
     let shared: SqlitePool = pool.clone();
-    let publish = move |order: Order| publish_by_hand(shared.clone(), order);
+    let publish = move |order: Order| publish_by_hand(shared.clone(), order, cell.traffic());
     if cell.phase == Phase::Publish {
         let effort = time_publishers(cell, publish).await?;
         pool.close().await;
@@ -214,13 +233,16 @@ async fn hand_written(
     Ok(Measurement::new(effort, None))
 }
 
-async fn publish_by_hand(pool: SqlitePool, order: Order) -> Result<(), BoxError> {
+async fn publish_by_hand(pool: SqlitePool, order: Order, traffic: Traffic) -> Result<(), BoxError> {
+    let insert = sqlx::query("INSERT INTO outbox (payload) VALUES ($1)")
+        .bind(serde_json::to_string(&order)?);
+    if matches!(traffic, Traffic::Detached) {
+        insert.execute(&pool).await?;
+        return Ok(());
+    }
     let mut tx = pool.begin_with("BEGIN IMMEDIATE").await?;
     insert_order(&order, &mut tx).await?;
-    sqlx::query("INSERT INTO outbox (payload) VALUES ($1)")
-        .bind(serde_json::to_string(&order)?)
-        .execute(&mut *tx)
-        .await?;
+    insert.execute(&mut *tx).await?;
     Ok(tx.commit().await?)
 }
 

@@ -85,7 +85,8 @@
 //! With `Durability::Full`, an event with a transactional handler costs two syncs: one for the publisher's commit, and one for
 //! the handler's. Its claim needs none. If a power failure undoes that claim, it undoes the handler's writes too, and the
 //! delivery runs again without counting an attempt. The claim for any other handler costs a third sync, which many deliveries
-//! share during a backlog. With `Durability::Normal`, each transaction is lost as a whole, so your rows, the events and the
+//! share during a backlog. Concurrent `publish_detached` calls of one store share a commit and its sync, up to 64 at a time.
+//! With `Durability::Normal`, each transaction is lost as a whole, so your rows, the events and the
 //! delivery completions stay consistent.
 //!
 //! On macOS, checkpoints flush the drive's cache with `F_FULLFSYNC`. So do commits, unless you choose `Durability::Normal`.

@@ -50,7 +50,7 @@ impl Outbox for StoreOutbox {
             if !super::append::needs_savepoint(batch) {
                 let events = i64::try_from(batch.events.len()).unwrap_or(i64::MAX);
                 let commit = self.db.wakeups.own_commits().storing(events);
-                if let Some(appended) = self.publisher.append_at_once(batch).await? {
+                if let Some(appended) = self.publisher.append_shared(batch).await? {
                     commit.stored(&appended);
                     if super::wakeups::foreign_commits::is_due(batch, &appended) {
                         self.db.wakeups.watchers().wake();

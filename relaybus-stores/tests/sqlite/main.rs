@@ -50,6 +50,7 @@ mod processes;
 mod recipes;
 #[path = "../shared/requeue_costs.rs"]
 mod requeue_costs;
+mod shared_commits;
 mod sharing;
 mod steps;
 #[path = "../shared/timer_rules.rs"]

@@ -70,6 +70,19 @@ async fn a_service() {
             .unwrap();
         cut_power(0);
     }
+    if role.starts_with("detached") {
+        store.setup().await.unwrap();
+        let (bus, before) = (RelayBus::builder(store).build().unwrap(), syncs());
+        let publishers = publish_concurrently(&bus);
+        if role == "detached and read" {
+            tokio::join!(publishers, async {
+                cut_power(read_half(bus.store()).await)
+            });
+        } else {
+            publishers.await;
+            cut_power(syncs() - before);
+        }
+    }
     let builder = RelayBus::builder(store).handlers(handlers![invoice, send]);
     let bus = builder.build().unwrap();
     bus.start().await.unwrap();
@@ -84,6 +97,27 @@ async fn a_service() {
         bus.until_idle().await.unwrap();
     }
     cut_power(syncs() - before);
+}
+
+async fn publish_concurrently(bus: &RelayBus<SqliteStore>) {
+    let publisher = async |_| {
+        for _ in 0..ORDERS / 20 {
+            bus.publish_detached(Order {}).await.unwrap();
+        }
+    };
+    futures_util::future::join_all((0..20).map(publisher)).await;
+}
+
+/// Returns the number of visible events as soon as that is half of them.
+async fn read_half(store: &SqliteStore) -> u64 {
+    let mut reader = store.reader().await.unwrap();
+    loop {
+        let count = sqlx::query_scalar("SELECT count(*) FROM relaybus_events");
+        let seen: u64 = count.fetch_one(&mut *reader).await.unwrap();
+        if seen >= ORDERS / 2 {
+            return seen;
+        }
+    }
 }
 
 /// Runs the service, and returns a database with only the data that it has synced, and the number of its syncs.
@@ -125,6 +159,21 @@ async fn every_commit_survives_for_at_most_2_2_syncs_per_event() {
     assert_eq!(counts(&file).await, (ORDERS, ORDERS, 0, 0));
     println!("{syncs} syncs for {ORDERS} events");
     assert!(syncs * 10 <= ORDERS * 22);
+}
+
+#[tokio::test]
+async fn twenty_detached_publishers_share_their_syncs_and_every_event_survives() {
+    let folder = tempfile::tempdir().unwrap();
+    let (file, syncs) = after_power_failure(&folder, "detached");
+    assert_eq!(counts(&file).await.0, ORDERS);
+    assert!(syncs * 4 <= ORDERS, "{syncs} syncs for {ORDERS} events");
+}
+
+#[tokio::test]
+async fn an_event_of_a_shared_commit_is_durable_before_it_is_visible() {
+    let folder = tempfile::tempdir().unwrap();
+    let (file, seen) = after_power_failure(&folder, "detached and read");
+    assert!(counts(&file).await.0 >= seen);
 }
 
 #[tokio::test]

@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 use crate::order::Order;
 use crate::request::{Failure, Mode, POOL_SIZE, Request, wait_for_start};
 use crate::tuning::{
-    RIVERQUEUE_COMBINED_COOLDOWN, RIVERQUEUE_COOLDOWN, RIVERQUEUE_POLL, RIVERQUEUE_WORKERS,
+    RIVERQUEUE_COOLDOWN, RIVERQUEUE_POLL, RIVERQUEUE_WORKERS,
 };
 use crate::{arrivals, publishers, statements};
 
@@ -27,7 +27,7 @@ pub(crate) async fn run() -> Result<(), Failure> {
     if request.mode != Mode::Handle {
         PostgresMigrator::new(pool.clone()).migrate_up().await?;
     }
-    let client: Client = client(&pool, &request)?;
+    let client: Client = client(&pool)?;
     match request.mode {
         Mode::Publish | Mode::Combined => {
             let mut running = None;
@@ -69,12 +69,8 @@ pub(crate) async fn connect(url: &str) -> Result<PgPool, Failure> {
     Ok(pool)
 }
 
-fn client(pool: &PgPool, request: &Request) -> Result<Client, Failure> {
-    let cooldown = if request.mode == Mode::Combined {
-        RIVERQUEUE_COMBINED_COOLDOWN.duration()?
-    } else {
-        RIVERQUEUE_COOLDOWN.duration()?
-    };
+fn client(pool: &PgPool) -> Result<Client, Failure> {
+    let cooldown = RIVERQUEUE_COOLDOWN.duration()?;
     let queue: QueueConfig = QueueConfig::new(RIVERQUEUE_WORKERS.value()?)
         .with_fetch_poll_interval(RIVERQUEUE_POLL.duration()?.max(cooldown));
     Ok(Client::builder(pool.clone())

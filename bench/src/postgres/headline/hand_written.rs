@@ -92,6 +92,30 @@ pub(super) async fn measure_publishers(
     Ok(measured)
 }
 
+/// Runs the combined phase without relays: each publisher commits its event, and then handles it in a second transaction.
+pub(super) async fn measure_inline(testbed: &mut Testbed) -> Result<Measurement, BoxError> {
+    let cell: Cell = testbed.cell;
+    testbed.connection.execute(TABLE).await?;
+    let pool: PgPool = testbed.pool().await?;
+    testbed.settle().await?;
+    let shared: PgPool = pool.clone();
+    let publish = move |order: Order| publish_and_handle(shared.clone(), order);
+    let effort = time_effects(cell, &mut testbed.connection, publish).await?;
+    let measured: Measurement = testbed.measurement(effort);
+    pool.close().await;
+    Ok(measured)
+}
+
+/// The column `relay` holds the order's id here, which finds the row again.
+async fn publish_and_handle(pool: PgPool, order: Order) -> Result<(), BoxError> {
+    publish(pool.clone(), order.clone(), KeyLock::None, i32::MAX).await?;
+    let mut tx = pool.begin().await?;
+    statements::add_one(&order, &mut tx).await?;
+    let delete = sqlx::query("DELETE FROM outbox WHERE relay = $1").bind(order.id as i32);
+    delete.execute(&mut *tx).await?;
+    Ok(tx.commit().await?)
+}
+
 /// Assigns events to relays by id, so several relays require one key per event.
 async fn publish(pool: PgPool, order: Order, lock: KeyLock, relays: i32) -> Result<(), BoxError> {
     let mut tx = pool.begin().await?;

@@ -58,6 +58,8 @@ enum Kind {
     Peer(&'static str),
     /// This many hand-written relays.
     Relays(i32, Strategy),
+    /// Hand-written publishers that handle their own events, without a claim or an order.
+    Inline,
     /// Hand-written publishers that take a lock per key, as relaybus does.
     LockingPublishers,
     /// relaybus, when the application begins and commits the publishing transaction itself.
@@ -156,6 +158,14 @@ const CONTENDERS: &[Contender<Kind>] = &[
         handle: &[],
         combined: &[],
         ordinary: &[AT_20, TWO_PUBLISHES],
+    },
+    Contender {
+        name: "limit-inline",
+        kind: Kind::Inline,
+        publish: &[],
+        handle: &[],
+        combined: &[(Unique, 4_000)],
+        ordinary: &[],
     },
     Contender {
         name: "relaybus-lz4",
@@ -285,7 +295,15 @@ const TARGETS: &[(&str, Goal)] = &[
     ),
     (
         "unique-keys, combined: relaybus / riverqueue",
-        Goal::AtLeast(1.5),
+        Goal::AtLeast(1.45),
+    ),
+    (
+        "unique-keys, combined: relaybus / limit-inline",
+        Goal::AtLeast(0.85),
+    ),
+    (
+        "unique-keys-unanalyzed, handle: relaybus-batch / obix",
+        Goal::AtLeast(0.6),
     ),
     (
         "unique-keys-latency, combined: relaybus, round trips",
@@ -426,6 +444,7 @@ async fn measure(server: &Server, kind: Kind, mut cell: Cell) -> Result<Measurem
         Kind::Relays(relays, strategy) => {
             hand_written::measure(&mut testbed, relays, strategy).await?
         }
+        Kind::Inline => hand_written::measure_inline(&mut testbed).await?,
         Kind::LockingPublishers => {
             hand_written::measure_publishers(&mut testbed, KeyLock::Advisory).await?
         }

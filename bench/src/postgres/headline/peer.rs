@@ -50,5 +50,8 @@ fn start(name: &str, url: &str, mode: &str, cell: Cell) -> Result<Started, BoxEr
     command.args(["headline", url, mode]);
     command.args([cell.events.to_string(), cell.keys().to_string()]);
     command.arg(format!("{:?}", cell.traffic()));
+    for (setting, value) in cell.choice {
+        command.env(setting.variable, value.to_string());
+    }
     Started::of(command)
 }

@@ -13,6 +13,7 @@
 //! rolled back to a savepoint. The transaction holds the write lock, so the result of looking up an id stays valid
 //! until the insert.
 
+mod shared_commits;
 pub(super) mod timers;
 
 use std::sync::Arc;
@@ -23,6 +24,7 @@ use relaybus::{Error, Result, clock::Timestamp};
 use sqlx::Row;
 use sqlx::sqlite::SqliteConnection;
 
+use self::shared_commits::SharedCommits;
 use super::connection::call::{Call, Outcome, first_row, run};
 use super::connection::fair_lock::Role;
 use super::connection::pool::is_open_on;
@@ -101,11 +103,15 @@ fn calls_alone(sql: &Sql, batch: &AppendBatch) -> Vec<Call> {
 #[derive(Debug)]
 pub(crate) struct Publisher {
     db: Arc<Db>,
+    shared_commits: SharedCommits,
 }
 
 impl Publisher {
     pub(crate) fn new(db: Arc<Db>) -> Self {
-        Self { db }
+        Self {
+            db,
+            shared_commits: SharedCommits::default(),
+        }
     }
 
     /// Rejects a connection without an open transaction, because the events would commit on their own. The store's own
@@ -228,7 +234,7 @@ impl Publisher {
     /// batch is either a single event or has only newly generated ids. Returns `None`, with nothing written, if the
     /// single event needs a second round trip, because it is large or is a duplicate that lacks deliveries. The caller
     /// then uses [`Self::append_in`].
-    pub(super) async fn append_at_once(&self, batch: &AppendBatch) -> Result<Option<Appended>> {
+    async fn append_at_once(&self, batch: &AppendBatch) -> Result<Option<Appended>> {
         if batch
             .events
             .iter()
@@ -243,9 +249,17 @@ impl Publisher {
             .writer()
             .run(Role::Foreground, calls)
             .await;
-        let results = results.map_err(|error| self.append_error(error))?;
+        self.read_alone(batch, &results.map_err(|error| self.append_error(error))?)
+    }
+
+    /// Reads the results of [`Self::append_at_once`], with one list for each [`Chunk`].
+    fn read_alone(
+        &self,
+        batch: &AppendBatch,
+        results: &[Vec<Outcome>],
+    ) -> Result<Option<Appended>> {
         let mut appended = Appended::default();
-        for (chunk, outcomes) in chunks(&batch.events).zip(&results) {
+        for (chunk, outcomes) in chunks(&batch.events).zip(results) {
             match self.read_outcomes(&chunk, outcomes, &mut appended)? {
                 FollowUp::Nothing => {}
                 FollowUp::Alias => return Err(Error::event_id_taken(vec![0])),

@@ -186,10 +186,10 @@ impl Writer {
 }
 
 /// Wraps a future so that, if it is dropped before it completes, a spawned task runs it to completion.
-struct FinishOnDrop<T: Send + 'static>(Option<BoxFuture<'static, T>>);
+pub(crate) struct FinishOnDrop<T: Send + 'static>(Option<BoxFuture<'static, T>>);
 
 impl<T: Send + 'static> FinishOnDrop<T> {
-    fn new(future: impl Future<Output = T> + Send + 'static) -> Self {
+    pub(crate) fn new(future: impl Future<Output = T> + Send + 'static) -> Self {
         Self(Some(Box::pin(future)))
     }
 }
