@@ -189,6 +189,7 @@ use encoding::args::Binds;
 use sql::Sql;
 
 use crate::precompile::{outlined, precompile};
+use crate::revision::{MINIMUM_READER, REVISION};
 use crate::statements::Templates;
 use append::Publisher;
 use db::Db;
@@ -388,6 +389,22 @@ impl SqliteStore {
 }
 
 impl SqliteStoreBuilder {
+    /// Returns the SQL that creates the store's tables, for your own migration tool. Run it only on a database file
+    /// that does not have these tables yet. This SQL does not upgrade tables from an older release. To upgrade them,
+    /// call the store's `setup` method.
+    ///
+    /// # Errors
+    /// `RELAYBUS_CONFIGURATION` when the table prefix is not valid.
+    pub fn schema_sql(&self) -> Result<String> {
+        self.check()?;
+        let sql = Sql::new(&self.prefix, self.history, self.scheduling, self.timers);
+        Ok(format!(
+            "{}\n\nINSERT OR IGNORE INTO {}meta (name, value) VALUES ('schema_version', '{MINIMUM_READER}'), ('revision', '{REVISION}');\n",
+            sql.setup.schema.text(),
+            self.prefix
+        ))
+    }
+
     /// Opens the store. The file does not have to exist yet; [`relaybus::store::EventStore::setup`] creates it.
     ///
     /// # Errors

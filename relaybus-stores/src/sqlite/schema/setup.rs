@@ -31,29 +31,10 @@ use crate::sqlite::connection::fair_lock::Role;
 use crate::sqlite::connection::files::{beside, identity, is_writable};
 use crate::sqlite::encoding::args::Binds;
 use crate::sqlite::error::{reject_nested_write, store_error};
-use crate::sqlite::options::SqliteStoreBuilder;
 use crate::sqlite::sql::Sql;
 
 /// The `PRAGMA application_id` of a file that this store created. It is `RBus` in ASCII.
 const APPLICATION_ID: i64 = 0x5242_7573;
-
-impl SqliteStoreBuilder {
-    /// Returns the SQL that creates the store's tables, for your own migration tool. Run it only on a database file
-    /// that does not have these tables yet. This SQL does not upgrade tables from an older release. To upgrade them,
-    /// call the store's `setup` method.
-    ///
-    /// # Errors
-    /// `RELAYBUS_CONFIGURATION` when the table prefix is not valid.
-    pub fn schema_sql(&self) -> Result<String> {
-        self.check()?;
-        let sql = Sql::new(&self.prefix, self.history, self.scheduling, self.timers);
-        Ok(format!(
-            "{}\n\nINSERT OR IGNORE INTO {}meta (name, value) VALUES ('schema_version', '{MINIMUM_READER}'), ('revision', '{REVISION}');\n",
-            sql.setup.schema.text(),
-            self.prefix
-        ))
-    }
-}
 
 /// Checks, without writing, that the store can use the file. Rejects another application's file, an encoding other than
 /// UTF-8, an incompatible schema version, and unrelated tables that have the store's names.
