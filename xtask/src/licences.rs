@@ -89,7 +89,7 @@ mod tests {
             for variable in ["GIT_DIR", "GIT_INDEX_FILE", "GIT_WORK_TREE"] {
                 git.env_remove(variable);
             }
-            relaybus_servers::run(git.current_dir(&repository).args(line.split(' '))).unwrap();
+            relaybus_servers::run(git.arg("-C").arg(&repository).args(line.split(' '))).unwrap();
         }
         let manifest = format!(
             "license = 'MIT'\n[dependencies]\nleft-pad.git = 'file://{}'",

@@ -182,8 +182,8 @@ async fn a_publish_that_cannot_read_the_subscriptions_triggers_a_background_relo
 
 type OneConnection = Intercepted<PostgresStore, Watchdog>;
 
-/// Panics if a publish would need a second connection. If the `bool` is true, `server_time` is
-/// allowed, because `publish_detached` calls it before taking a connection.
+/// Panics if a publish would need a second connection. If the `bool` is true, `server_time` and reading the
+/// subscriptions are allowed, because `publish_detached` does both before taking a connection.
 struct Watchdog(bool, PostgresStore);
 
 impl Interceptor for Watchdog {
@@ -191,13 +191,14 @@ impl Interceptor for Watchdog {
 
     async fn call<'a, T: Send + 'a>(
         &'a self,
-        _: Part,
+        part: Part,
         operation: &'static str,
         work: impl Future<Output = relaybus::Result<T>> + Send + 'a,
     ) -> relaybus::Result<T> {
         let allowed = ["begin", "append", "append_alone", "put_timer"];
         assert!(
-            allowed.contains(&operation) || self.0 && operation == "server_time",
+            allowed.contains(&operation)
+                || self.0 && (operation == "server_time" || part == Part::Subscriptions),
             "a publish called {operation}"
         );
         work.await

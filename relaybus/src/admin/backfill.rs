@@ -239,11 +239,14 @@ impl Admin {
             "events with the same key run in order, and delayed events keep their due times"
                 .to_owned(),
         ]);
+        // An age that equals the retention was converted to a time just before the plan.
+        let is_earlier = |since: Timestamp, kept: Timestamp| kept.since(since).as_secs() >= 60;
         let kept_since = Records::read(self.store())
             .await?
             .agreed(plan.at)
             .completed_before(plan.at);
-        if let Some(kept_since) = kept_since.filter(|kept| since.is_none_or(|since| since < *kept))
+        if let Some(kept_since) =
+            kept_since.filter(|kept| since.is_none_or(|since| is_earlier(since, *kept)))
         {
             plan.warnings.push(format!(
                 "Retention keeps finished events since {}. Older ones may have been purged, and cannot be delivered",
