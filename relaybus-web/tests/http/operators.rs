@@ -248,5 +248,5 @@ async fn a_key_leads_to_its_timeline_which_erases_it() {
     let other: String = page(&router, "/api/v1/timeline?key=a0").await;
     assert_eq!(other.matches(r#""isErased":false"#).count(), 3);
     let delivery: String = page(&router, "/delivery?id=ledger%23a1.1").await;
-    assert!(delivery.contains("relaybus erase"), "{delivery}");
+    assert!(delivery.contains("removed by admin action 1"), "{delivery}");
 }

@@ -80,7 +80,7 @@ async fn run(outbox: &Outbox, command: Command) -> Result {
 }
 
 async fn require_setup(outbox: &Outbox) -> Result {
-    match outbox.bus().store().parts().backend.verify().await {
+    match outbox.bus().admin().verify().await {
         Err(relaybus::Error::Configuration { message }) => Err(format!(
             "the database is not ready: check `--store`, or run `mail-outbox setup` ({message})"
         )

@@ -15,8 +15,6 @@ mod compile;
 #[cfg(feature = "manual")]
 mod manual;
 mod process;
-#[expect(dead_code, reason = "a program of its own, included for the lints")]
-mod purge;
 mod scheduling;
 mod timers;
 

@@ -19,6 +19,12 @@ const EDITS: &[(&str, &str, &str, &str)] = &[
         "statistics()",
     ),
     (
+        "examples/mail-outbox/src/cli/main.rs",
+        "store().verify()",
+        "admin().verify()",
+        "store().verify()",
+    ),
+    (
         "docs/brokers.md",
         ".ordered_batches(true)",
         "",

@@ -68,7 +68,7 @@ pub(crate) async fn enable_beside_the_old_worker(url: &str, store: impl EventSto
 
 /// Runs the previous release's purge, and returns how many events it has deleted.
 fn purge(url: &str) -> u64 {
-    let program = compile::program(PREVIOUS, "tests/previous/purge.rs");
+    let program = compile::program(PREVIOUS, "programs/purge.rs");
     let output: Output = Command::new(program).arg(url).output().unwrap();
     assert!(output.status.success(), "{output:?}");
     String::from_utf8_lossy(&output.stdout)

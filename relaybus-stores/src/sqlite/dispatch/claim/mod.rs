@@ -88,11 +88,7 @@ impl Sessions {
         });
         let mut settles = !request.completed.is_empty() || request.renew.is_some();
         if settles && session.paused.is_none() {
-            let connections = &self.db.connections;
-            let rows = connections
-                .read(&self.db.sql.fixed.paused, Binds::default())
-                .await?;
-            session.paused = Some(connections.column(super::lease::paused::read(&rows))?);
+            session.paused = Some(self.read_pause_set().await?);
         }
         // If there are more handlers than fit into one statement, claim for one group of handlers at a time.
         for (index, mut handlers) in groups.into_iter().enumerate() {
@@ -145,6 +141,14 @@ impl Sessions {
         self.track_leases(&turn.runs);
         session.in_flight_uncertain = false;
         Ok(turn)
+    }
+
+    async fn read_pause_set(&self) -> Result<PauseSet> {
+        let connections = &self.db.connections;
+        let rows = connections
+            .read(&self.db.sql.fixed.paused, Binds::default())
+            .await?;
+        connections.column(super::lease::paused::read(&rows))
     }
 
     /// Returns a handler that has a due delivery, without taking the write lock. It is transactional only if no other

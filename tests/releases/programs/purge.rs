@@ -1,6 +1,6 @@
 //! `purge <store>` deletes completed events of any age. A release's own program purges only after its retention interval.
 //!
-//! This file is compiled against the previous release as well as the tree.
+//! This file is compiled only against the previous release.
 
 use relaybus::BoxError;
 use relaybus::store::{EventStore, PurgeRequest};
@@ -23,7 +23,7 @@ async fn purge(store: impl EventStore) -> Result<(), BoxError> {
     let mut request: PurgeRequest = PurgeRequest::new(10_000);
     // The cutoff is also later than the due time of every timer.
     request.completed_before = Some("2100-01-01T00:00:00Z".parse()?);
-    println!("{}", store.parts().retention.purge(&request).await?.events);
+    println!("{}", store.purge(&request).await?.events);
     // The MongoDB driver can panic if a client is dropped while the runtime shuts down.
     std::process::exit(0)
 }
