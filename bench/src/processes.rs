@@ -66,7 +66,7 @@ pub(crate) async fn rendezvous_async() -> Result<(), BoxError> {
 
 /// Transactions back to back, each with one event and open for `hold`.
 async fn write(path: &Path, time: Duration, hold: Duration) -> Result<(), BoxError> {
-    let bus = RelayBus::builder(SqliteStore::open(path).await?).build()?;
+    let bus = RelayBus::builder(relaybus_stores::SqliteStore::open(path).await?).build()?;
     let (mut transactions, mut longest) = (0, Duration::ZERO);
     // The first one opens connections and prepares statements.
     for warm in [true, false] {
@@ -213,7 +213,7 @@ pub(crate) fn fairness(time: Duration) -> Outcome {
         let folder = tempfile::tempdir()?;
         let path = folder.path().join("bench.db");
         runtime()?.block_on(async {
-            let store = SqliteStore::open(&path).await?;
+            let store = relaybus_stores::SqliteStore::open(&path).await?;
             store.setup().await?;
             store.parts().backend.close().await
         })?;

@@ -72,7 +72,7 @@ async fn a_service() {
     }
     if role.starts_with("detached") {
         store.setup().await.unwrap();
-        let (bus, before) = (RelayBus::builder(store).build().unwrap(), syncs());
+        let (bus, before) = (RelayBus::builder(store.clone()).build().unwrap(), syncs());
         let publishers = publish_concurrently(&bus);
         if role == "detached and read" {
             tokio::join!(publishers, async {

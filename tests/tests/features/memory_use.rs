@@ -143,17 +143,6 @@ async fn compare_reads(bus: RelayBus) {
             .unwrap();
     });
     check("plan", plan.await.unwrap());
-    let erasure = peak_of(async {
-        let action = Action::erase_key(relaybus::event::OrderingKey::new("archive").unwrap());
-        let (plan, actor) = (
-            admin.plan(action).await.unwrap(),
-            relaybus::admin::Actor::new("maria"),
-        );
-        assert_eq!(
-            admin.act(plan, &actor, "").await.unwrap().count,
-            LETTERS as u64
-        );
-    });
     let delivery = format!("/delivery?id=scans%23{}", newest.unwrap().event_id());
     for path in [
         "/",
@@ -165,7 +154,16 @@ async fn compare_reads(bus: RelayBus) {
     ] {
         check(path, peak_of(get(path)).await.unwrap());
     }
-    check("erase", erasure.await.unwrap());
+    check("erase", peak_of(erase_archive(&admin)).await.unwrap());
+}
+
+async fn erase_archive(admin: &relaybus::admin::Admin) {
+    let key = relaybus::event::OrderingKey::new("archive").unwrap();
+    let plan = admin.plan(Action::erase_key(key)).await.unwrap();
+    let record = admin
+        .act(plan, &relaybus::admin::Actor::new("maria"), "")
+        .await;
+    assert_eq!(record.unwrap().count, LETTERS as u64);
 }
 
 async fn peak_of_export(admin: &relaybus::admin::Admin, dead: &Deliveries) -> u64 {

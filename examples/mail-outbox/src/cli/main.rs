@@ -13,7 +13,6 @@ use std::process::ExitCode;
 use clap::Parser;
 use mail_outbox::{Enqueued, NewJob, Outbox, Result, WorkOptions};
 use relaybus::clock::SystemClock;
-use relaybus::store::EventStore;
 use serde_json::json;
 
 use arguments::{Arguments, Command};

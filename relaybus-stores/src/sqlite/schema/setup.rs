@@ -31,6 +31,7 @@ use crate::sqlite::connection::fair_lock::Role;
 use crate::sqlite::connection::files::{beside, identity, is_writable};
 use crate::sqlite::encoding::args::Binds;
 use crate::sqlite::error::{reject_nested_write, store_error};
+use crate::sqlite::options::SqliteStoreBuilder;
 use crate::sqlite::sql::Sql;
 
 /// The `PRAGMA application_id` of a file that this store created. It is `RBus` in ASCII.
