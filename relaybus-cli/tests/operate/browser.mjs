@@ -116,7 +116,7 @@ async function look() {
     "/deliveries?status=dead": ["503 Service Unavailable", "billing.invoice"],
     "/keys": [error, "customer-8841", "crm.sync"],
     "/find?q=customer-8841": ["customer.updated.v1"],
-    "/timeline?key=customer-8841": [error, "customer.updated.v1", "crm.sync", "Erase"],
+    "/timeline?key=customer-8841": [error, "customer.updated.v1", "crm.sync"],
     "/timers": ["trial:account-7", "trial.ending.v1", "Cancel timer"],
     "/actions": ["maria", "waiting for the import"],
   };

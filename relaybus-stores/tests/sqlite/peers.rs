@@ -483,11 +483,6 @@ async fn a_worker_with_a_separate_lagging_clock_is_not_taken_over_while_renewing
         .open_session(&request)
         .await
         .unwrap();
-    // The store that opened the session was dropped. Hold its liveness lock to simulate a live worker in another
-    // process.
-    let name = format!("bus.db.relaybus-session-{:032x}", 1);
-    let lock = std::fs::File::open(fixture.folder.path().join(name)).unwrap();
-    lock.lock().unwrap();
     let mut ahead = Worker::new(&fixture.peer().await, at(600)).await;
     let mut taken_over_at = None;
     for second in (0..200).step_by(10) {

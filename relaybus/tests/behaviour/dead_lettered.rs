@@ -116,7 +116,7 @@ async fn a_poison_message_is_announced() {
 #[tokio::test(start_paused = true)]
 async fn an_undecodable_payload_is_announced() {
     let seen: Seen<DeadLettered> = Seen::default();
-    let healthy = Handler::new("hooks", |_: Envelope<Placed>, _| async {});
+    let healthy = Handler::new("hooks", |_: Envelope<Placed>, _| async {}).retry(limited(1));
     let bus = memory().handler(healthy).handler(alerts(&seen));
     let bus = bus.build().unwrap();
     bus.start().await.unwrap();
