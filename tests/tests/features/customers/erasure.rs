@@ -8,6 +8,8 @@ use std::time::{Duration, Instant};
 
 use relaybus::admin::{Action, Actor, DeliveryStatus, Timeline, TimelineEvent};
 use relaybus::retry::RetryOverrides;
+use relaybus::store::operate::{AdminStore, Record, Step};
+use relaybus::store::{Intercepted, Interceptor};
 use relaybus::{DeadLettered, Envelope, Error, EventBatch, Handler, RelayBus};
 use relaybus_servers::memory::capped;
 use relaybus_tests::database::TestDatabase;
@@ -165,12 +167,32 @@ pub(crate) async fn an_erasure_removes_what_the_timeline_shows_and_nothing_else(
     assert_eq!(bus.drain().await.unwrap(), 2);
 }
 
+/// Kills the process as soon as it has committed one step, unless that was the last.
+struct KilledAfterStep;
+
+impl Interceptor for KilledAfterStep {
+    async fn step<'a>(
+        &'a self,
+        inner: &'a dyn AdminStore,
+        step: &'a Step,
+    ) -> relaybus::Result<Record> {
+        let record: Record = inner.step(step).await?;
+        if !record.is_finished {
+            kill_process(getpid(), Signal::KILL).unwrap();
+        }
+        Ok(record)
+    }
+}
+
 pub(crate) async fn an_erasure_survives_kills_beside_a_publisher_of_its_key(
     database: &TestDatabase,
 ) {
     if let Some((store, polls)) = parents_store().await {
         let (admin, actor) = (
-            RelayBus::builder(store).build().unwrap().admin(),
+            RelayBus::builder(Intercepted::new(store, KilledAfterStep))
+                .build()
+                .unwrap()
+                .admin(),
             Actor::new("maria"),
         );
         let (earlier, plan) = (
@@ -200,7 +222,7 @@ pub(crate) async fn an_erasure_survives_kills_beside_a_publisher_of_its_key(
     );
     let (mut kills, mut later): (u32, usize) = (0, 0);
     loop {
-        // Each process lives a little longer, so the kills fall into every step.
+        // Each process lives a little longer, so kills also fall within the steps.
         let polls: u32 = 3 + kills * (1 + kills / 8);
         let status = capped(2_048, &argument(database, polls))
             .unwrap()
