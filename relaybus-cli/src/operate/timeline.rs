@@ -82,6 +82,7 @@ fn lines(page: &Timeline, now: Timestamp) -> Text {
                 DeliveryStatus::Pending => "pending",
                 DeliveryStatus::Processing => "processing",
                 DeliveryStatus::Dead => "dead",
+                DeliveryStatus::Completed if one.is_erased => "done or removed",
                 DeliveryStatus::Completed => "done",
             };
             let own = deliveries.iter().find(|one| one.id.handler() == handler);

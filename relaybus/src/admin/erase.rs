@@ -127,7 +127,7 @@ impl Admin {
         ]);
         if !self.store.backend().capabilities().timers {
             plan.notes.push(
-                "timers are not searched, because this store was opened without them".to_owned(),
+                "timers are not searched, because the store has none or your code opened it without `timers(true)`".to_owned(),
             );
         }
         plan.warnings.push(match events + timers + plan.deletes {

@@ -49,8 +49,8 @@ pub struct TimelineEvent {
 }
 
 impl TimelineEvent {
-    /// Returns each of the event's handlers with the status of its delivery. A delivery that an operator has discarded
-    /// counts as completed.
+    /// Returns each of the event's handlers with the status of its delivery. A delivery that was discarded or
+    /// erased counts as completed.
     pub fn statuses(&self) -> impl Iterator<Item = (&HandlerId, DeliveryStatus)> {
         self.event.handlers.iter().map(|handler| {
             let own = self
