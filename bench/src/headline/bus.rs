@@ -68,6 +68,8 @@ pub(crate) async fn fill<S: EventStore>(bus: &RelayBus<S>, cell: Cell) -> Result
         Scenario::NoKeys => OrderPlaced { key: None, order },
         _ => OrderPlaced::from(order),
     };
+    // This subscribes the handler. Otherwise the worker would be its first deployment, and scan the backlog for unrouted events.
+    bus.drain().await?;
     for orders in Order::batches(cell.events, cell.keys()) {
         let events: EventBatch = orders.into_iter().map(event).collect();
         bus.publish_all_detached(events).await?;
