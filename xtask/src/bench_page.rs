@@ -123,6 +123,7 @@ fn figure(name: &str, saved: &Value) -> Option<String> {
 fn number(value: f64, unit: &str) -> String {
     let step: f64 = if value < 10_000.0 { 10.0 } else { 100.0 };
     match (value, unit) {
+        (..999.5, "setting") => format!("{value:.0}"),
         (..0.0995, "ratio") => format!("{value:.3}"),
         (9.95.., "ratio") | (100.0..999.5, _) => format!("{value:.0}"),
         (..0.995, _) | (..10.0, "per event") => format!("{value:.2}"),
@@ -151,14 +152,18 @@ mod tests {
 
     use serde_json::{Value, json};
 
-    use super::{HEADER, PAGE, TEMPLATE, figure, fill, load, number, render};
+    use super::{HEADER, PAGE, TEMPLATE, fill, load, number, render};
     use crate::workspace;
 
-    /// The phrases in the root README that quote a benchmark result, each with its benchmark group.
-    const HEADLINES: [(&str, &str); 7] = [
+    /// The phrases in the root README that quote a benchmark result, each with its result file.
+    const HEADLINES: [(&str, &str); 9] = [
         (
             "postgres-headline-variants",
             "{{webhooks, combined: relaybus, WAL bytes}} bytes of WAL per event, and riverqueue {{webhooks, combined: riverqueue, WAL bytes}}",
+        ),
+        (
+            "postgres-headline-ordinary",
+            "{{20-per-second, ordinary: relaybus / riverqueue-defaults, database CPU time}} times the database CPU time",
         ),
         (
             "postgres-headline-ordinary",
@@ -166,52 +171,27 @@ mod tests {
         ),
         (
             "postgres-headline-ordinary",
-            "{{pgbouncer, ordinary: relaybus-listen-url / riverqueue-defaults, database CPU time}} times",
+            "{{pgbouncer, ordinary: relaybus-listen-url / riverqueue-defaults, database CPU time}} times riverqueue's CPU time with [`listen_url`](docs/stores/postgres-hosted.md), and {{pgbouncer, ordinary: relaybus / riverqueue-defaults, database CPU time}} without",
         ),
         (
             "postgres-headline-combined",
-            "{{unique-keys, combined: relaybus}} | 1.1–1.6 times",
+            "{{unique-keys, combined: relaybus}} | {{unique-keys, combined: relaybus / riverqueue}} times",
         ),
         (
             "postgres-headline-drain",
-            "{{backlog-20000, handle: relaybus}} | 1.8–2.2 times",
+            "{{backlog-20000, handle: relaybus}} | {{backlog-20000, handle: relaybus / riverqueue}} times",
         ),
         (
             "postgres-headline-batches",
-            "{{unique-keys-unanalyzed, handle: relaybus-batch}} | 0.45–0.52 times",
+            "{{unique-keys-unanalyzed, handle: relaybus-batch}} | {{unique-keys-unanalyzed, handle: relaybus-batch / obix}} times",
         ),
         (
             "sqlite-headline-combined",
             "{{unique-keys, combined: relaybus}} | {{unique-keys, combined: relaybus / hand-written-single}} times",
         ),
-    ];
-
-    /// The ratios that the root README gives as a range across runs, as (group, result, the README's phrase).
-    const RANGES: [(&str, &str, &str); 5] = [
         (
-            "postgres-headline-ordinary",
-            "20-per-second, ordinary: relaybus / riverqueue-defaults, database CPU time",
-            "1.0–1.1 times",
-        ),
-        (
-            "postgres-headline-ordinary",
-            "pgbouncer, ordinary: relaybus / riverqueue-defaults, database CPU time",
-            "1.9–2.2 without",
-        ),
-        (
-            "postgres-headline-combined",
-            "unique-keys, combined: relaybus / riverqueue",
-            "1.1–1.6 times",
-        ),
-        (
-            "postgres-headline-drain",
-            "backlog-20000, handle: relaybus / riverqueue",
-            "1.8–2.2 times",
-        ),
-        (
-            "postgres-headline-batches",
-            "unique-keys-unanalyzed, handle: relaybus-batch / obix",
-            "0.45–0.52 times",
+            "sqlite-headline",
+            "{{detached, publish: relaybus}} | {{detached, publish: relaybus / hand-written}} times as fast as a commit per event, and {{detached-slow-syncs, publish: relaybus / hand-written}} times",
         ),
     ];
 
@@ -247,30 +227,6 @@ mod tests {
             absent.is_empty(),
             "update the results in README.md to {absent:?}"
         );
-    }
-
-    #[test]
-    fn the_ranges_in_the_readme_are_on_the_benchmark_page_and_include_the_saved_results() {
-        let readme: String = fs::read_to_string(workspace::root().join("README.md")).unwrap();
-        let page: String = page();
-        let first_number = |text: &str| text.split(' ').next().unwrap().parse::<f64>().unwrap();
-        for (group, result, phrase) in RANGES {
-            let (range, _) = phrase.split_once(' ').unwrap();
-            assert!(
-                readme.contains(&format!(" {phrase}")),
-                "README.md lacks `{phrase}`"
-            );
-            assert!(
-                page.contains(&format!("| {range} |")),
-                "{PAGE} lacks `{range}`"
-            );
-            let (lowest, highest) = range.split_once('–').unwrap();
-            let saved: String = figure(result, &load(group).unwrap()).unwrap();
-            assert!(
-                (first_number(lowest)..=first_number(highest)).contains(&first_number(&saved)),
-                "`{result}` is now {saved}: widen `{range}`"
-            );
-        }
     }
 
     #[test]
