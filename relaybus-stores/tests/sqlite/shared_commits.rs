@@ -1,8 +1,8 @@
 //! Concurrent publishes outside a transaction share a commit, but not their failures. The first call of each test writes
 //! alone, and the others queue behind it.
 
+use futures_util::FutureExt;
 use futures_util::future::join_all;
-use futures_util::poll;
 use relaybus::Result;
 use relaybus::event::EventType;
 use relaybus::store::{
@@ -102,7 +102,7 @@ async fn cancelling_a_queued_call_or_the_leader_affects_no_other_call() {
     let call = |number: usize| fixture.store.parts().outbox.append_alone(&batches[number]);
     let (mut first, mut leader, mut cancelled, mut last) = (call(0), call(1), call(2), call(3));
     for waiting in [&mut first, &mut leader, &mut cancelled, &mut last] {
-        assert!(poll!(waiting).is_pending());
+        assert!(waiting.now_or_never().is_none());
     }
     drop(cancelled);
     first.await.unwrap();
@@ -111,7 +111,7 @@ async fn cancelling_a_queued_call_or_the_leader_affects_no_other_call() {
         .begin(&TransactionOptions::default())
         .await
         .unwrap();
-    assert!(poll!(&mut leader).is_pending());
+    assert!((&mut leader).now_or_never().is_none());
     drop(leader);
     blocker.rollback().await.unwrap();
     last.await.unwrap();

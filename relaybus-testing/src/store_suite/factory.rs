@@ -36,7 +36,7 @@ pub trait StoreFactory: Send + Sync + 'static {
         async {}
     }
 
-    /// Shuts down a store after a test has used it. The default implementation calls [`Backend::close`].
+    /// Shuts down a store after a test has used it. The default implementation calls its backend's `close`.
     fn destroy(&self, store: Arc<Self::Store>) -> impl Future<Output = ()> + Send {
         async move {
             let closed = store.parts().backend.close().await;

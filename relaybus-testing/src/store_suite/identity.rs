@@ -1,5 +1,4 @@
-//! Source and id together identify an event. A store without [`EventStore::subscription_store`] may predate aliases,
-//! and passes these cases without a check.
+//! Source and id together identify an event.
 
 use relaybus::event::EventId;
 use relaybus::store::AppendOutcome::{Known, Stored};

@@ -44,7 +44,7 @@ impl StoredTimer {
     }
 }
 
-/// The input of [`EventStore::put_timer`].
+/// The input of [`put_timer`](super::EventStore::put_timer).
 #[derive(Clone, Copy, Debug)]
 #[non_exhaustive]
 pub struct TimerWrite<'a> {
@@ -92,7 +92,7 @@ pub enum TimerFound {
     Overdue,
 }
 
-/// The input of [`Outbox::list_timers`]. It selects timers in the order of their due times and names.
+/// The input of [`list_timers`](super::Outbox::list_timers). It selects timers in the order of their due times and names.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct TimerQuery {

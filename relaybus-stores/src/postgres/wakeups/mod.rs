@@ -323,6 +323,6 @@ pub enum WakeUpMode {
     /// worker still keeps one connection open for its liveness lock.
     ///
     /// Use this mode behind a connection pooler in transaction mode if no process has a
-    /// [`listen_url`](PostgresStoreBuilder::listen_url) or a direct connection.
+    /// [`listen_url`](super::PostgresStoreBuilder::listen_url) or a direct connection.
     Poll,
 }
