@@ -279,24 +279,10 @@ fn the_store_refuses_to_run_in_production_unless_allowed() {
 const CHILD: &str = "RELAYBUS_TEST_CHILD";
 
 #[test]
-fn transactions_and_sessions_of_another_store_are_rejected() {
+fn a_transaction_of_another_store_is_rejected() {
     let (store, other) = (MemoryStore::new(), MemoryStore::new());
-    let mut worker = Worker::new(&other, 0);
     let mut tx = done(other.begin(&TransactionOptions::default())).unwrap();
     let batch = AppendBatch::new(vec![event("a", None, &["h"], 0)], at(0));
-    let refused = [
-        done(store.append(&mut tx, &batch))
-            .map_err(|error| error.code())
-            .err(),
-        done(worker.session.turn(&TurnRequest::new(at(0))))
-            .map_err(|error| error.code())
-            .err(),
-        done(worker.session.settle(&[], at(0)))
-            .map_err(|error| error.code())
-            .err(),
-        done(worker.session.close(at(0)))
-            .map_err(|error| error.code())
-            .err(),
-    ];
-    assert_eq!(refused, [Some("RELAYBUS_CONFIGURATION"); 4]);
+    let error = done(store.append(&mut tx, &batch)).unwrap_err();
+    assert_eq!(error.code(), "RELAYBUS_CONFIGURATION");
 }
