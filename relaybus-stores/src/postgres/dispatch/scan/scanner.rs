@@ -106,8 +106,6 @@ pub(crate) struct Scanner {
     /// deliveries may lie before the scan cursor, so they are claimed directly. The value is the key's lane, and
     /// whether a sweep has begun since the key was freed.
     freed: HashMap<(usize, i64), (u8, bool)>,
-    /// The handlers that the last sweep cycle scanned.
-    swept: Vec<usize>,
 }
 
 impl Scanner {
@@ -262,7 +260,6 @@ impl Scanner {
             Pass::Sweep => {
                 let has_more = plan.leaves_more || all.clone().any(Cursors::is_being_swept);
                 self.sweep.record(has_more);
-                self.swept = plan.handlers.iter().map(|scan| scan.handler).collect();
                 result
                     .scans()
                     .for_each(|scan| self.blocked.swept_by_full_claim(scan));
@@ -356,13 +353,11 @@ impl Scanner {
     }
 
     /// Whether another cycle must follow to claim the keys whose run has ended (`freed`). A sweep cycle does not claim
-    /// these keys directly, and its scan may have passed them already or skip them because of a low-water mark.
+    /// these keys directly. If their handler has a low-water mark, the sweep's scan can miss them too, because it skips
+    /// the keyed deliveries that earlier sweeps have seen.
     pub(crate) fn has_skipped_keys(&self) -> bool {
-        // A paused handler keeps its freed keys, but no cycle scans it.
-        let is_skipped = |(handler, _): &(usize, i64)| {
-            self.swept.contains(handler) || self.handlers[*handler].mark.is_some()
-        };
-        self.last == Pass::Sweep && self.freed.keys().any(is_skipped)
+        let is_marked = |&(handler, _): &(usize, i64)| self.handlers[handler].mark.is_some();
+        self.last == Pass::Sweep && self.freed.keys().any(is_marked)
     }
 
     /// Moves the cursor back before an unkeyed delivery that was released with its due time unchanged, so that the next

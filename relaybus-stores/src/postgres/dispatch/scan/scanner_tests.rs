@@ -380,13 +380,3 @@ fn consecutive_sweeps_do_not_reread_dead_rows_for_a_freed_key() {
     });
     assert_eq!(passes, [Pass::Normal, Pass::Sweep, Pass::Sweep]);
 }
-
-#[test]
-fn a_key_that_is_freed_during_a_sweep_needs_another_cycle() {
-    let mut turns = Turns(Scanner::new(1));
-    let plan = turns.plan(0);
-    assert_eq!(plan.pass, Pass::Sweep);
-    turns.0.key_freed(0, 7, 3);
-    turns.record(&plan, |_| HandlerResult::default());
-    assert!(turns.0.has_skipped_keys());
-}
