@@ -60,7 +60,7 @@ pub enum Reminders {
     PaymentOverdue(PaymentOverdue),
 }
 
-/// What the bus itself publishes when a delivery fails for good.
+/// What the bus itself publishes when a delivery fails permanently.
 #[catalog]
 pub enum Failures {
     DeadLettered(DeadLettered),

@@ -99,7 +99,7 @@ pub async fn expire(
     }
 }
 
-/// Opens a ticket for the support team when the warehouse has rejected a paid order for good.
+/// Opens a ticket for the support team when the warehouse has rejected a paid order permanently.
 #[consumer(DeadLettered, id = "support.ticket", transactional)]
 pub async fn open_ticket(
     letter: &DeadLettered,
