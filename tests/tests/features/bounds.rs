@@ -93,9 +93,12 @@ pub(crate) async fn drain_returns_only_when_nothing_is_due_behind_dead_letters(
     let bus = RelayBus::builder(database.open().await).handler(handler.on_dead(OnDead::Release));
     let bus = bus.build().unwrap();
     bus.drain().await.unwrap();
-    let batch: EventBatch = (0..1_500).map(|_| Entry { account: 1 }).collect();
-    bus.publish_all_detached(batch).await.unwrap();
-    assert_eq!(bus.drain().await.unwrap(), 1_500);
+    // On PostgreSQL, a sweep reads 32 rows at a time. After a multiple of that, its last scan finds nothing.
+    for account in [32, 33, 1_024] {
+        let batch: EventBatch = (0..account).map(|_| Entry { account }).collect();
+        bus.publish_all_detached(batch).await.unwrap();
+        assert_eq!(bus.drain().await.unwrap(), account as usize);
+    }
 
     let mut query = DeliveryQuery::all();
     query.limit = usize::MAX;

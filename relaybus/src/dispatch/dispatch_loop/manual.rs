@@ -10,6 +10,7 @@ use std::future::Future;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
+use std::time::Duration;
 
 use tokio::task::JoinHandle;
 
@@ -188,13 +189,20 @@ impl DispatchLoop {
     async fn run_round(&mut self) -> Result<usize> {
         // A manual run hears no wake-ups, and the last round may have published events.
         self.planner.wake(None);
+        // A store's scan may have passed the deliveries that earlier rounds have freed or published. So only a scan that
+        // begins in this round proves that nothing is due. A new session's first scan does.
+        let mut has_swept: bool = self.session.is_none();
         for _ in 0..MAX_ROUNDS {
             let ended = self.run_claim().await?;
             // A store may scan many deliveries before it finds one that can run. An empty result also proves nothing if
             // the session was lost.
             let left = self.manual_run.as_ref().map_or(Left::Nothing, |it| it.left);
-            if ended > 0 || (left == Left::Nothing && self.session.is_some()) {
+            let is_exhausted: bool = left == Left::Nothing && self.session.is_some();
+            if ended > 0 || is_exhausted && has_swept {
                 return Ok(ended);
+            }
+            if is_exhausted {
+                (self.sweep_at, has_swept) = (Duration::ZERO, true);
             }
         }
         Err(Error::DrainIncomplete {
