@@ -12,11 +12,11 @@
 //! | A death commits late, or has the time of a slow clock | Further cursors follow at a distance, and list the same period again. |
 //! | All buses are down | The last cursor is stored, after the events. All cursors continue from it. |
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::future::BoxFuture;
+use futures_util::future::{BoxFuture, try_join_all};
 use tokio::sync::Mutex;
 
 use super::RelayBus;
@@ -25,7 +25,7 @@ use crate::dead_lettered::DeadLettered;
 use crate::engine::Engine;
 use crate::envelope::Envelope;
 use crate::error::{Error, ErrorInfo, Result};
-use crate::event::{Event, EventId};
+use crate::event::{Event, EventId, OrderingKey};
 use crate::observe::Stage;
 use crate::publish::{Draft, Publish};
 use crate::reports::{ALWAYS, MINUTE, report};
@@ -45,6 +45,8 @@ const LAGS: [Duration; 3] = [
     Duration::from_secs(20),
     Duration::from_secs(600),
 ];
+/// How many keys' announcements are published at once, so that they share commits. It is below the size of a usual pool.
+const CONCURRENT_PUBLISHES: usize = 8;
 /// More than any store has.
 const MAX_ROWS: usize = 1_000_000;
 
@@ -57,6 +59,22 @@ struct Cursors {
     /// For each of [`LAGS`], the time before which it has listed every death.
     listed_to: [Timestamp; 3],
     saved: Timestamp,
+}
+
+/// A dead letter that has not been announced yet.
+struct Death<'a> {
+    dead: &'a Delivery,
+    /// The id of its announcement.
+    id: &'a EventId,
+    original: Option<&'a Envelope>,
+}
+
+impl<'a> Death<'a> {
+    fn key(&self) -> Option<&'a OrderingKey> {
+        // A delayed delivery has no key until it is due.
+        let key = self.original.map_or(&self.dead.key, |event| &event.key);
+        key.as_ref()
+    }
 }
 
 impl Announcer {
@@ -163,12 +181,19 @@ impl Announcer {
                 .iter()
                 .map(|one| (&one.envelope.id, &one.envelope))
                 .collect();
+            let mut by_key: BTreeMap<Option<&OrderingKey>, Vec<Death<'_>>> = BTreeMap::new();
             for (dead, id) in page.items.iter().zip(&ids).rev() {
                 if !stored.contains_key(id) {
-                    self.announce(dead, id, stored.get(dead.id.event_id()).copied())
-                        .await?;
-                    has_announced = true;
+                    let original = stored.get(dead.id.event_id()).copied();
+                    let death = Death { dead, id, original };
+                    by_key.entry(death.key()).or_default().push(death);
                 }
+            }
+            has_announced |= !by_key.is_empty();
+            let unkeyed: Vec<Death<'_>> = by_key.remove(&None).unwrap_or_default();
+            let series = unkeyed.chunks(1).chain(by_key.values().map(Vec::as_slice));
+            for series in Vec::from_iter(series).chunks(CONCURRENT_PUBLISHES) {
+                try_join_all(series.iter().map(|deaths| self.announce_in_order(deaths))).await?;
             }
             after = page.next;
             if after.is_none() {
@@ -177,14 +202,21 @@ impl Announcer {
         }
     }
 
-    async fn announce(&self, dead: &Delivery, id: &EventId, original: Option<&Envelope>) -> Result {
+    async fn announce_in_order(&self, deaths: &[Death<'_>]) -> Result {
+        for death in deaths {
+            self.announce(death).await?;
+        }
+        Ok(())
+    }
+
+    async fn announce(&self, death: &Death<'_>) -> Result {
+        let Death { dead, id, original } = *death;
         let unknown = || ErrorInfo::of(&Error::non_retryable("the error was not recorded"));
         let letter = DeadLettered {
             handler: dead.id.handler().clone(),
             event_id: dead.id.event_id().clone(),
             event_type: dead.event_type.clone(),
-            // A delayed delivery has no key until it is due.
-            key: original.map_or(&dead.key, |event| &event.key).clone(),
+            key: death.key().cloned(),
             attempts: dead.attempts,
             error: dead.error.clone().unwrap_or_else(unknown),
             died_at: dead.died_at.unwrap_or(dead.due_at),

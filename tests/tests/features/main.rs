@@ -58,6 +58,7 @@ macro_rules! on {
             subscriptions::a_backfill_adds_and_an_unsubscribe_discards_hundreds_of_deliveries
             dead_letters::every_death_is_announced_once_among_several_buses
             dead_letters::drain_handles_the_announcements_of_its_own_dead_letters
+            dead_letters::concurrent_announcements_keep_the_order_of_each_key
             erasure::an_erasure_removes_what_the_timeline_shows_and_nothing_else
             erasure::an_erasure_waits_for_a_running_attempt_and_starts_no_follower
             erasure::a_timeline_and_an_erasure_find_a_key_in_every_window

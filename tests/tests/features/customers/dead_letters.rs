@@ -172,3 +172,24 @@ pub(crate) async fn drain_handles_the_announcements_of_its_own_dead_letters(
     );
     assert_eq!(bus.drain().await.unwrap(), 0);
 }
+
+pub(crate) async fn concurrent_announcements_keep_the_order_of_each_key(database: &TestDatabase) {
+    let letters = Letters::default();
+    let bus = RelayBus::builder(store(database).await)
+        .handler(hooks().on_dead(relaybus::OnDead::Release))
+        .handler(alerts(&letters));
+    let bus: RelayBus = bus.build().unwrap();
+    let batch: relaybus::EventBatch = (0..60)
+        .map(|number| hook(&format!("c{}", number % 12), "error"))
+        .collect();
+    let receipts = bus.publish_all_detached(batch).await.unwrap();
+    assert_eq!(bus.drain().await.unwrap(), 120);
+
+    let place = |letter: &DeadLettered| receipts.iter().position(|one| *one == letter.event_id);
+    let mut places: Vec<usize> = (letters.lock().unwrap().iter())
+        .map(|one| place(&one.payload).unwrap())
+        .collect();
+    places.sort_by_key(|place| place % 12);
+    let expected = (0..12).flat_map(|key| (key..60).step_by(12));
+    assert_eq!(places, Vec::from_iter(expected));
+}
