@@ -48,8 +48,9 @@ async fn put_compressed(cluster: &Cluster, topic: &str, count: usize, bytes: usi
 async fn memory_does_not_grow_with_a_compressed_backlog() {
     let Some(argument) = capped_argument() else {
         let cluster = Cluster::shared();
-        for count in [150, 1_500] {
-            let topic = cluster.topic(3, &[]).await;
+        // With one partition, an unlimited fetch returns the whole backlog.
+        for (count, partitions) in [(150, 3), (1_500, 1)] {
+            let topic = cluster.topic(partitions, &[]).await;
             put_compressed(&cluster, &topic, count, 900_000).await;
             run_capped(1_024, &format!("{} {topic} {count}", cluster.0)).unwrap();
         }
