@@ -69,11 +69,6 @@ impl<S: EventStore, I: Interceptor> Intercepted<S, I> {
         }
     }
 
-    /// Returns the parts, so that you can replace one. The calls of the new part bypass the interceptor.
-    pub fn parts_mut(&mut self) -> &mut Parts {
-        &mut self.parts
-    }
-
     /// Boxes the call, because the compiler cannot otherwise prove that an `async fn` which awaits it is `Send`.
     fn call_in_transaction<'a, T: Send + 'a>(
         &'a self,
