@@ -1,7 +1,7 @@
 //! The identity of an event.
 
 use crate::error::{Error, Result};
-use crate::text::text_newtype;
+use crate::text::{check_name, text_newtype};
 
 text_newtype! {
     /// The unique id of an event. Publishing and receiving are idempotent: events are deduplicated by this id.
@@ -25,12 +25,7 @@ impl EventId {
     /// Returns `RELAYBUS_CONFIGURATION` if the id is empty, is longer than 1024 bytes, or contains a NUL character.
     pub fn new(id: impl Into<String>) -> Result<Self> {
         let id = id.into();
-        if id.is_empty() || id.len() > MAX_ID_BYTES || id.contains('\0') {
-            return Err(Error::configuration(format!(
-                "an event id must have 1 to {MAX_ID_BYTES} bytes and no NUL character, and this one has {} bytes: change its length or remove the NUL",
-                id.len()
-            )));
-        }
+        check_name("an event id", &id, MAX_ID_BYTES)?;
         Ok(Self(id.into()))
     }
 }

@@ -4,7 +4,7 @@ use std::borrow::Cow;
 use std::sync::Arc;
 
 use crate::error::{Error, Result};
-use crate::text::text_newtype;
+use crate::text::{check_name, text_newtype};
 
 text_newtype! {
     /// An ordering key. Each handler processes events with the same key one at a time, in commit order.
@@ -29,12 +29,7 @@ impl OrderingKey {
                 "an ordering key must not be empty: pass a non-empty string, or omit the key for an unordered event",
             ));
         }
-        if key.len() > MAX_KEY_BYTES || key.contains('\0') {
-            return Err(Error::configuration(format!(
-                "an ordering key must have at most {MAX_KEY_BYTES} bytes and no NUL character, and this one has {} bytes: shorten it or remove the NUL",
-                key.len()
-            )));
-        }
+        check_name("an ordering key", &key, MAX_KEY_BYTES)?;
         Ok(Self(key.into()))
     }
 }

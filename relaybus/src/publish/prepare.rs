@@ -13,6 +13,7 @@ use crate::error::{Error, Result};
 use crate::event::{EventId, OrderingKey};
 use crate::headers::Headers;
 use crate::store::{AppendBatch, NewEvent};
+use crate::text::check_name;
 use crate::trace::{TRACEPARENT, TRACESTATE};
 
 /// The settings from a publish builder. The first invalid setting is recorded, and its error is returned when the
@@ -90,21 +91,18 @@ impl PublishSettings {
     }
 
     pub(super) fn correlation_id(&mut self, id: String) {
-        self.text(&id, "correlation id");
+        self.text(&id, "a correlation id");
         self.correlation_id = Some(id.into());
     }
 
     pub(super) fn causation_id(&mut self, id: String) {
-        self.text(&id, "causation id");
+        self.text(&id, "a causation id");
         self.causation_id = Some(id.into());
     }
 
     fn text(&mut self, text: &str, what: &str) {
-        if text.is_empty() || text.len() > MAX_RELATED_ID_BYTES || text.contains('\0') {
-            self.fail(Error::configuration(format!(
-                "a {what} must have 1 to {MAX_RELATED_ID_BYTES} bytes and no NUL character, and this one has {} bytes: change its length or remove the NUL",
-                text.len()
-            )));
+        if let Err(error) = check_name(what, text, MAX_RELATED_ID_BYTES) {
+            self.fail(error);
         }
     }
 

@@ -10,6 +10,7 @@ use crate::error::{Error, Result};
 use crate::handler_id::HandlerId;
 use crate::store::timers::{TimerFound, TimerWrite, unsupported};
 use crate::store::{AppendBatch, EventStore, HandleOf, NewEvent, StoreTransaction};
+use crate::text::check_name;
 
 const MAX_NAME_BYTES: usize = 1_024;
 /// A firing holds a page of timers in memory.
@@ -30,13 +31,7 @@ pub(crate) fn check(store: &impl EventStore, name: &str) -> Result {
     if !store.parts().backend.capabilities().timers {
         return Err(unsupported(store.parts().backend.name()));
     }
-    if name.is_empty() || name.len() > MAX_NAME_BYTES || name.contains('\0') {
-        return Err(Error::configuration(format!(
-            "a timer's name must have 1 to {MAX_NAME_BYTES} bytes and no NUL character, and this one has {} bytes: change its length or remove the NUL",
-            name.len()
-        )));
-    }
-    Ok(())
+    check_name("a timer's name", name, MAX_NAME_BYTES)
 }
 
 /// Sets the timer to the batch's only event. If the result is [`TimerFound::Overdue`], the event was published instead.
