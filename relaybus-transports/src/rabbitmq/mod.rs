@@ -50,8 +50,8 @@
 //! A group that used `ordered_batches` with the default `delivery_limit` keeps its queue, and so does an `existing_queue`.
 //! Every other group moves to `<queue>.ordered` by itself. The dead-letter queue stays.
 //!
-//! 1. New members are ready but on standby while the old queue has a consumer, and a pattern that you have just added is not
-//!    bound until then. The consumers of a crashed node count until that node is restarted or removed.
+//! 1. New members are ready but on standby while the old queue has a consumer, and bind their patterns to that queue.
+//!    The consumers of a crashed node count until that node is restarted or removed.
 //! 2. One member then binds the new queue, unbinds the old one and empties it. Members keep reading the old queue on a third
 //!    connection while it exists.
 //! 3. When you no longer need a rollback, you can delete `<queue>.relaybus-members` and the empty `<queue>.retry.*` queues.
@@ -66,7 +66,8 @@
 //!
 //! # Limits
 //!
-//! - The sender waits for an event's confirm before it sends the next event of that key.
+//! - The sender waits for an event's confirm before it sends the next event of that key, so a key gets one event per round trip.
+//! - The exchange names `<queue>.ordered` and `<queue>.ordered.lock` are reserved. A member deletes such an exchange if it is unbound.
 //! - A queue that an earlier release created keeps RabbitMQ 4.2's `consumer_timeout`, which redelivers a held batch every 30
 //!   minutes. A policy can raise it.
 //! - The AMQP client cannot parse a property or header name that is not UTF-8. The group is blocked for 100 reconnections,

@@ -10,13 +10,10 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use lapin::options::{QueueDeclareOptions, QueueDeleteOptions};
-use lapin::types::FieldTable;
 use relaybus::{Error, Result};
 
 use super::connection::Link;
-use super::error::{RESOURCE_LOCKED, cannot, is_missing, reply_code};
-use super::message::text;
+use super::error::{cannot, is_missing};
 use super::queue::find_queue;
 use super::reader::Reader;
 use super::reconnect::{Duty, Keeper};
@@ -73,7 +70,7 @@ impl OldQueue {
 
     async fn unbind(&self, link: &Link, is_moved: bool) -> lapin::Result<()> {
         let (topology, channel) = (&self.settler.topology, link.channel().await?);
-        match topology.bind(&channel).await {
+        match topology.bind(link, &channel).await {
             // A missing exchange has no bindings.
             Err(error) if is_missing(&error) => return Ok(()),
             bound => bound?,
@@ -94,13 +91,9 @@ impl OldQueue {
         if counts.message_count() == 0 || counts.consumer_count() > 0 {
             return Ok(counts.consumer_count() == 0);
         }
-        let (lock, mut arguments) = (&self.settler.topology.successor.lock, FieldTable::default());
-        arguments.insert("x-queue-type".into(), text("classic"));
-        let locking =
-            channel.queue_declare(lock.clone(), QueueDeclareOptions::exclusive(), arguments);
-        match locking.await {
-            Err(error) if reply_code(&error) == Some(RESOURCE_LOCKED) => return Ok(false),
-            locked => drop(locked?),
+        let successor = &self.settler.topology.successor;
+        if !successor.try_lock(&channel).await? {
+            return Ok(false);
         }
         let counts = find_queue(&channel, old).await?;
         let mut is_stored: bool = counts.consumer_count() == 0;
@@ -110,8 +103,7 @@ impl OldQueue {
             let read = self.reader.read(link, &reading, consumer, count, MAX_IDLE);
             is_stored = read.await?;
         }
-        let unlocking = channel.queue_delete(lock.clone(), QueueDeleteOptions::default());
-        unlocking.await.map(|_| is_stored)
+        successor.unlock(&channel).await.map(|()| is_stored)
     }
 }
 

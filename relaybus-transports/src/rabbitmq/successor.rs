@@ -3,15 +3,16 @@
 //! A queue's arguments cannot be changed, so a group whose queue has those of an earlier release gets a second queue.
 //! `old_queue.rs` moves the group there. Every stage is derived from the broker's state, so a crash loses nothing.
 
-use lapin::options::ExchangeDeleteOptions;
-use lapin::types::ShortString;
+use lapin::options::{ExchangeDeleteOptions, QueueDeclareOptions, QueueDeleteOptions};
+use lapin::types::{FieldTable, ShortString};
 use lapin::{Channel, ExchangeKind, Queue};
 use relaybus::Result;
 use tokio::sync::watch;
 
 use super::connection::Link;
-use super::error::{ACCESS_REFUSED, is_missing, reply_code};
+use super::error::{ACCESS_REFUSED, RESOURCE_LOCKED, is_missing, reply_code};
 use super::exchange::Exchange;
+use super::message::text;
 use super::queue::{find_queue, name};
 
 /// How far this process has seen the group's move advance. It never goes back.
@@ -34,7 +35,7 @@ pub(super) struct Successor {
     old: ShortString,
     pub(super) name: ShortString,
     /// The exclusive queue that the reader of the old queue holds.
-    pub(super) lock: ShortString,
+    lock: ShortString,
     /// An exchange that only shows whether the successor exists. Nothing is sent to it.
     marker: Exchange,
     stage: watch::Sender<Stage>,
@@ -93,6 +94,22 @@ impl Successor {
             Err(error) if is_missing(&error) => Ok(()),
             bound => bound,
         }
+    }
+
+    /// Takes the lock for the channel's connection. If another connection has it, the broker closes `channel`.
+    pub(super) async fn try_lock(&self, channel: &Channel) -> lapin::Result<bool> {
+        let (lock, mut arguments) = (self.lock.clone(), FieldTable::default());
+        arguments.insert("x-queue-type".into(), text("classic"));
+        let locking = channel.queue_declare(lock, QueueDeclareOptions::exclusive(), arguments);
+        match locking.await {
+            Err(error) if reply_code(&error) == Some(RESOURCE_LOCKED) => Ok(false),
+            locked => locked.map(|_| true),
+        }
+    }
+
+    pub(super) async fn unlock(&self, channel: &Channel) -> lapin::Result<()> {
+        let unlocking = channel.queue_delete(self.lock.clone(), QueueDeleteOptions::default());
+        unlocking.await.map(drop)
     }
 
     /// Advances the stage, and returns the old queue's counts. If that queue is missing, the broker closes `channel`.

@@ -111,7 +111,7 @@ impl Topology {
             .await
             .map_err(explain)?;
         if is_bound_here {
-            self.bind(&channel).await.map_err(explain)?;
+            self.bind(link, &channel).await.map_err(explain)?;
         }
         Ok(channel)
     }
@@ -165,12 +165,30 @@ impl Topology {
         })
     }
 
-    pub(super) async fn bind(&self, channel: &Channel) -> lapin::Result<()> {
-        if self.successor.stage() != Stage::Waiting {
-            let queue: &ShortString = self.current_queue();
-            for pattern in &self.patterns {
-                self.exchange.bind(channel, queue, pattern).await?;
+    /// Binds the patterns on `channel`. A waiting member binds them to the old queue, whose members may lack one of them.
+    /// It must not while a new member empties that queue, or later messages would overtake the successor's.
+    pub(super) async fn bind(&self, link: &Link, channel: &Channel) -> lapin::Result<()> {
+        let successor: &Successor = &self.successor;
+        if successor.stage() != Stage::Waiting {
+            return self.bind_to(channel, self.current_queue()).await;
+        }
+        let locking: Channel = link.channel().await?;
+        if !successor.try_lock(&locking).await? {
+            return Ok(());
+        }
+        let binding = async {
+            match find_queue(channel, &self.queue).await?.consumer_count() {
+                0 => self.bind_to(channel, &successor.name).await,
+                _ => self.bind_to(channel, &self.queue).await,
             }
+        };
+        let bound = binding.await;
+        successor.unlock(&locking).await.and(bound)
+    }
+
+    async fn bind_to(&self, channel: &Channel, queue: &ShortString) -> lapin::Result<()> {
+        for pattern in &self.patterns {
+            self.exchange.bind(channel, queue, pattern).await?;
         }
         Ok(())
     }

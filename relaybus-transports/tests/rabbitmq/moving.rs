@@ -200,6 +200,21 @@ async fn a_member_stands_by_until_the_old_members_have_stopped() {
 }
 
 #[tokio::test]
+async fn a_pattern_that_only_a_waiting_member_has_loses_no_message() {
+    let group = OldGroup::new(Rig::new(), OldMode::Default).await;
+    let old = group.old_member().await;
+    let (channel, rig) = (group.rig.plain().await, &group.rig);
+    let (queue, exchange) = (rig.queue("").into(), rig.exchange.as_str().into());
+    let unbound = channel.queue_unbind(queue, exchange, "orders.*".into(), table([]));
+    unbound.await.unwrap();
+    let _new = group.member().await;
+    group.send(20).await;
+    old.close().await.unwrap();
+    group.send_until_moved().await;
+    group.assert_all_arrive_in_order().await;
+}
+
+#[tokio::test]
 async fn retry_queues_and_other_bindings_still_deliver_after_the_move() {
     let group = OldGroup::new(Rig::new(), OldMode::Default).await;
     let (rig, channel) = (&group.rig, group.rig.plain().await);
