@@ -105,8 +105,9 @@ async fn a_role_that_only_publishes_starts_a_bus_that_registers_a_handler() {
     desk.publish("e", None, "h").await;
     desk.run(&format!(
         "CREATE ROLE {role} LOGIN; GRANT USAGE ON SCHEMA {schema} TO {role};
-         GRANT SELECT ON ALL TABLES IN SCHEMA {schema} TO {role}; GRANT INSERT ON @events, @deliveries TO {role};
-         GRANT UPDATE ON @events TO {role}; GRANT USAGE ON ALL SEQUENCES IN SCHEMA {schema} TO {role}"
+         GRANT SELECT ON @events, @subscriptions, @busy_keys, @handlers, @meta TO {role};
+         GRANT INSERT ON @events, @deliveries, @meta, @busy_keys TO {role};
+         GRANT UPDATE ON @events, @busy_keys TO {role}; GRANT USAGE ON ALL SEQUENCES IN SCHEMA {schema} TO {role}"
     ))
     .await;
     let store = PostgresStore::with_options(options().username(&role)).schema(schema);
@@ -117,10 +118,26 @@ async fn a_role_that_only_publishes_starts_a_bus_that_registers_a_handler() {
         .unwrap();
     api.start().await.unwrap();
     api.publish_detached(Note {}).await.unwrap();
-    assert_eq!(api.statistics().await.unwrap().pending, 2);
+    let owner = RelayBus::builder(desk.store.clone()).build().unwrap();
+    assert_eq!(owner.statistics().await.unwrap().pending, 2);
     api.stop().await.unwrap();
     desk.run(&format!("DROP OWNED BY {role}; DROP ROLE {role}"))
         .await;
+}
+
+#[tokio::test]
+async fn a_subscribed_worker_restarts_while_the_database_is_read_only() {
+    let desk = Desk::new().await;
+    for is_read_only in ["off", "on"] {
+        let options = options().options([("default_transaction_read_only", is_read_only)]);
+        let store = PostgresStore::with_options(options).schema(&desk.schema.name);
+        let worker = RelayBus::builder(store.build().unwrap())
+            .handler(Handler::raw("h", [Note::TYPE], |_, _| async {}))
+            .build()
+            .unwrap();
+        worker.start().await.unwrap();
+        worker.stop().await.unwrap();
+    }
 }
 
 /// The failure must not be reported with `stage="backlog"`, which would clear the backlog metrics.

@@ -5,6 +5,7 @@
 //! have adopted it since. The audit log shows that: each handler of the event subscribed only after it was stored.
 
 use std::collections::{BTreeSet, HashMap};
+use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
@@ -14,6 +15,7 @@ use crate::clock::Timestamp;
 use crate::error::Result;
 use crate::event::EventType;
 use crate::handler_id::HandlerId;
+use crate::reports::HOUR;
 use crate::store::stable_hash;
 use crate::store::subscriptions::EventSummary;
 
@@ -23,6 +25,8 @@ pub(super) const NEW_HANDLER: &str = "the handler is new and needs past events";
 pub(super) const OPEN_TRANSACTION: &str = "a transaction was open when the handler subscribed";
 /// Bounds the size of a backfill's entry in the audit log.
 const MAX_COMMITTED: usize = 2_000;
+/// The most events that `start` reads to rule out a backfill.
+const MAX_LOOKED_AT: usize = 10_000;
 
 /// Which of the stored events of its types a handler is owed.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -99,37 +103,50 @@ impl Subscriber {
 
 impl Admin {
     /// Makes the subscribers await the events of the transactions that have been open `since`. A scan cannot tell those
-    /// events from others afterwards, so this notes which ones have already committed.
+    /// events from others afterwards, so this notes the newest ones that have already committed.
+    ///
+    /// If that time is unknown, a subscriber awaits the last hour before `now`, or as much of it as the note covers.
     pub(crate) async fn await_transactions(
         &self,
         subscribers: &mut [Subscriber],
-        since: Timestamp,
+        since: Option<Timestamp>,
+        now: Timestamp,
     ) -> Result {
         let (store, mut after) = (self.subscription_store(), None);
+        let from: Timestamp = since.unwrap_or(now.before(HOUR));
+        let mut newest: Vec<BTreeSet<(Timestamp, u64)>> = vec![BTreeSet::new(); subscribers.len()];
         loop {
-            let page = store
-                .scan_events(Some(since), after.as_deref(), BATCH)
-                .await?;
-            for one in &mut *subscribers {
-                let room = MAX_COMMITTED - one.adoption.committed.len();
-                let lacking = page
-                    .items
-                    .iter()
-                    .filter(|event| one.lacks(event))
-                    .take(room);
-                let hashes = Vec::from_iter(lacking.map(|event| stable_hash(event.id.as_str())));
-                one.adoption.committed.extend(hashes);
-                one.adoption.open_since = Some(since);
+            let page = store.scan_events(Some(from), after.as_deref(), BATCH);
+            let page = page.await?;
+            for (one, newest) in subscribers.iter_mut().zip(&mut newest) {
+                let lacking = page.items.iter().filter(|event| one.lacks(event));
+                newest.extend(lacking.map(|one| (one.stored_at, stable_hash(one.id.as_str()))));
+                let open_since: &mut Timestamp = one.adoption.open_since.get_or_insert(from);
+                while newest.len() > MAX_COMMITTED {
+                    if let Some((dropped, _)) = newest.pop_first().filter(|_| since.is_none()) {
+                        *open_since = dropped.after(Duration::from_micros(1)).max(*open_since);
+                    }
+                }
             }
             after = page.next;
             if after.is_none() {
-                return Ok(());
+                break;
             }
         }
+        for (one, newest) in subscribers.iter_mut().zip(newest) {
+            one.adoption.committed = newest.into_iter().map(|(_, hash)| hash).collect();
+        }
+        Ok(())
     }
 
-    /// Keeps those subscribers that are owed a stored event. One scan serves them all.
-    pub(crate) async fn owed(&self, mut subscribers: Vec<Subscriber>) -> Result<Vec<Subscriber>> {
+    /// Keeps those subscribers that are owed a stored event. One scan serves them all. If `may_guess`, a long scan ends
+    /// early and keeps all that could be owed one, which leaves the search to their backfills.
+    pub(crate) async fn owed(
+        &self,
+        mut subscribers: Vec<Subscriber>,
+        may_guess: bool,
+    ) -> Result<Vec<Subscriber>> {
+        subscribers.retain(|one| one.adoption.since().is_some());
         let Some(since) = subscribers
             .iter()
             .filter_map(|one| one.adoption.since())
@@ -138,10 +155,12 @@ impl Admin {
             return Ok(Vec::new());
         };
         let (store, mut owed, mut after) = (self.subscription_store(), Vec::new(), None);
-        loop {
+        let mut looked_at: usize = 0;
+        while !may_guess || looked_at < MAX_LOOKED_AT {
             let page = store
                 .scan_events(Some(since), after.as_deref(), BATCH)
                 .await?;
+            looked_at += page.items.len();
             let adopters = self.adopters(&page.items).await?;
             owed.extend(subscribers.extract_if(.., |one| {
                 page.items
@@ -153,6 +172,8 @@ impl Admin {
                 return Ok(owed);
             }
         }
+        owed.append(&mut subscribers);
+        Ok(owed)
     }
 
     /// The handlers that may have adopted one of `events`. A backfill is recorded before it adds a delivery, so this must

@@ -314,9 +314,7 @@ impl Admin {
     async fn prepare_scan(&self, progress: &mut Progress, handler: &HandlerId) -> Result {
         let subscriptions = self.required_subscriptions(handler).await?;
         if subscriptions.iter().any(|one| !one.is_ready) {
-            let store = self.subscription_store();
-            announce(store, self.clock.as_ref()).await?;
-            store.confirm_subscriptions(&subscriptions).await?;
+            self.confirm_awaited_subscriptions(handler).await?;
         }
         progress.types = subscriptions
             .into_iter()
@@ -347,6 +345,19 @@ impl Admin {
             self.clock.sleep(left).await;
         }
         Ok(())
+    }
+
+    /// Makes the subscriptions of `handler` ready. The same wait serves all other backfills that have yet to scan, which
+    /// would otherwise each wait for newer transactions.
+    async fn confirm_awaited_subscriptions(&self, handler: &HandlerId) -> Result {
+        let store = self.subscription_store();
+        let mut unready: Vec<Subscription> = store.subscriptions().await?;
+        unready.retain(|one| !one.is_ready);
+        let handlers = Vec::from_iter(unready.iter().map(|one| one.handler.clone()));
+        let waiting: Vec<HandlerId> = self.awaiting_scan(&handlers).await?;
+        unready.retain(|one| one.handler == *handler || waiting.contains(&one.handler));
+        announce(store, self.clock.as_ref()).await?;
+        store.confirm_subscriptions(&unready).await
     }
 
     async fn scan(

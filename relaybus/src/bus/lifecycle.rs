@@ -297,7 +297,7 @@ impl Lifecycle {
         }
         engine.asked_now().await?;
         engine.reload_subscriptions().await?;
-        self.warn().await?;
+        self.warn().await;
         let first_purge = Box::pin(engine.announce_retention()).await;
         let store = engine.store.subscriptions();
         let handlers = Vec::from_iter(engine.handlers.by_id.keys().cloned());
@@ -403,7 +403,7 @@ impl Lifecycle {
     }
 
     /// Says in the log what looks like a mistake.
-    async fn warn(&self) -> Result<()> {
+    async fn warn(&self) {
         let engine = &self.engine;
         warnings::log_handlers(engine);
         if self.declarations.discovers {
@@ -418,7 +418,7 @@ impl Lifecycle {
         if !engine.options.setup_store {
             warnings::warn_about_the_database(engine).await;
         }
-        warnings::warn_about_unknown_handlers(engine).await
+        warnings::warn_about_unknown_handlers(engine).await;
     }
 
     /// Connects the transports, also those that only send: a service must not wait for its first event

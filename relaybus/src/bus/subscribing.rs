@@ -11,6 +11,7 @@
 //! | An unrouted event commits while the worker looks for such events | It looks only after the open transactions have ended. |
 //! | The worker dies before the pause, or a second worker starts | The subscription is not ready, so that worker looks too. |
 //! | A transaction stays open | The handler is paused without a look, and its backfill covers the time since that transaction began. |
+//! | The same, but the handler already runs without a subscription | It is owed nothing. A pause would stop its other workers, and outlast a rollback to 0.11.0. |
 //! | The same, but an operator has paused the handler | It may be taking over another id's work, which that backfill would repeat. `start` waits, and fails. |
 
 use std::sync::Arc;
@@ -80,7 +81,18 @@ impl Manual {
         }
 
         let handlers: Vec<HandlerId> = engine.handlers.by_id.keys().cloned().collect();
-        admin(engine)
+        let admin = admin(engine);
+        let known = engine.subscribers.known();
+        let is_waiting = |one: &Subscription| !one.is_ready && handlers.contains(&one.handler);
+        if known.subscriptions.iter().any(is_waiting) {
+            let clock = engine.clock.as_ref();
+            if let Some(blocker) = announce_within(store, clock, TRANSACTION_TIMEOUT).await? {
+                // The other handlers can run, and a later run continues the backfills.
+                warn_of_pause(&blocker);
+                return Ok(());
+            }
+        }
+        admin
             .continue_backfills(&handlers, engine.worker_id())
             .await?;
         *registered_at = Some(engine.clock.monotonic());
@@ -149,68 +161,66 @@ async fn register(engine: &Engine, built_at: Option<Timestamp>) -> Result {
         .filter(|one| find(one).is_none_or(|stored| !stored.is_ready));
     let mut unready = Vec::from_iter(unready.map(|one| one.handler.clone()));
     unready.dedup();
-    if !unready.is_empty() {
-        begin_backfills(engine, stored).await?;
-        let adds = wanted.iter().any(|one| find(one).is_none());
-        store.add_subscriptions(&wanted).await?;
-        if take_effect(engine, &unready, adds, built_at).await? {
-            unready.clear();
+    if unready.is_empty() {
+        // This only records the time, which must not keep a bus from starting while its database is read-only.
+        if let Err(error) = store.confirm_subscriptions(&wanted).await {
+            engine.observers.failure(Stage::Renew, &error);
         }
-        engine.reload_subscriptions().await?;
+        return Ok(());
     }
+    begin_backfills(engine, stored).await?;
+    let adds = wanted.iter().any(|one| find(one).is_none());
+    store.add_subscriptions(&wanted).await?;
+    let waiting: Vec<HandlerId> = take_effect(engine, unready, adds, built_at).await?;
     let mut ready = subscriptions_of(engine);
-    ready.retain(|one| !unready.contains(&one.handler));
-    store.confirm_subscriptions(&ready).await
+    ready.retain(|one| !waiting.contains(&one.handler));
+    store.confirm_subscriptions(&ready).await?;
+    engine.reload_subscriptions().await.map(drop)
 }
 
 /// Makes publishers honour the subscriptions of the `unready` handlers, and begins the backfills that those are owed.
-/// Returns `false` if the subscriptions become ready only through their backfills.
+/// Returns the handlers whose subscriptions become ready only through their backfills.
 async fn take_effect(
     engine: &Engine,
-    unready: &[HandlerId],
+    mut unready: Vec<HandlerId>,
     adds: bool,
     built_at: Option<Timestamp>,
-) -> Result<bool> {
+) -> Result<Vec<HandlerId>> {
     let (store, clock, admin) = (
         engine.store.subscriptions(),
         engine.clock.as_ref(),
         admin(engine),
     );
     let operate = engine.store.admin();
-    let covered = admin.awaiting_scan(unready).await?;
-    let open = Vec::from_iter(unready.iter().filter(|id| !covered.contains(id)));
+    let covered = admin.awaiting_scan(&unready).await?;
+    let mut open = Vec::from_iter(unready.iter().filter(|id| !covered.contains(id)).cloned());
     if open.is_empty() && !adds {
-        return Ok(false);
+        return Ok(unready);
     }
-    let mut open_since = None;
-    if let Some(blocker) = announce_within(store, clock, TRANSACTION_TIMEOUT).await? {
-        // Another worker may have paused a handler for its backfill meanwhile, so the pauses are read first.
-        let (pauses, covered) = (operate.pauses().await?, admin.awaiting_scan(unready).await?);
-        let is_paused = |id: &HandlerId| pauses.iter().any(|pause| pause.target.covers(id, None));
-        if open.iter().any(|id| is_paused(id) && !covered.contains(id)) {
-            announce(store, clock).await?;
-        } else {
-            tracing::warn!(
-                "newly subscribed handlers are paused until {blocker} ends",
-                blocker = Escaped(&blocker)
-            );
-            let now = engine.now();
-            let age = store.oldest_transaction().await?.unwrap_or(HOUR);
-            open_since = Some(now.before(age).before(CLOCK_MARGIN));
-        }
-    }
+    let mut blocker = announce_within(store, clock, TRANSACTION_TIMEOUT).await?;
     let (workers, known) = (
         reports::recent_workers(operate).await?,
         engine.subscribers.known(),
     );
-    let mut subscribers = Vec::from_iter(open.into_iter().map(|id| {
-        let has_run = known
-            .subscriptions
-            .iter()
-            .any(|one| one.handler == *id && one.is_ready)
-            || workers
-                .iter()
-                .any(|worker| worker.handlers.contains_key(id));
+    let is_reported = |id: &HandlerId| workers.iter().any(|one| one.handlers.contains_key(id));
+    let is_subscribed = |id: &HandlerId| {
+        let mut own = known.subscriptions.iter().filter(|one| one.handler == *id);
+        own.any(|one| one.is_ready)
+    };
+    if blocker.is_some() {
+        // Another worker may have paused a handler for its backfill and reported it meanwhile, so this is read last.
+        let pauses = operate.pauses().await?;
+        let covered = admin.awaiting_scan(&unready).await?;
+        unready.retain(|id| covered.contains(id) || is_subscribed(id) || !is_reported(id));
+        open.retain(|id| unready.contains(id));
+        let is_paused = |id: &HandlerId| pauses.iter().any(|pause| pause.target.covers(id, None));
+        if open.iter().any(|id| is_paused(id) && !covered.contains(id)) {
+            announce(store, clock).await?;
+            blocker = None;
+        }
+    }
+    let mut subscribers = Vec::from_iter(open.iter().map(|id| {
+        let has_run = is_subscribed(id) || is_reported(id);
         let spec = &engine.handlers.by_id[id];
         let is_new = !has_run && spec.backfill.is_none();
         let adoption = Adoption {
@@ -227,9 +237,20 @@ async fn take_effect(
             adoption,
         }
     }));
-    match open_since {
-        Some(since) => admin.await_transactions(&mut subscribers, since).await?,
-        None => subscribers = admin.owed(subscribers).await?,
+    match blocker.filter(|_| !unready.is_empty()) {
+        Some(blocker) => {
+            warn_of_pause(&blocker);
+            let now = engine.now().before(CLOCK_MARGIN);
+            let since = store.oldest_transaction().await?.map(|age| now.before(age));
+            admin
+                .await_transactions(&mut subscribers, since, now)
+                .await?;
+        }
+        None => {
+            unready.clear();
+            // Without reports, a handler that seems new may be running, so it is not paused on suspicion.
+            subscribers = admin.owed(subscribers, engine.options.reports).await?;
+        }
     }
     for Subscriber {
         handler, adoption, ..
@@ -240,7 +261,14 @@ async fn take_effect(
             .begin_backfill(&handler, since, Some(adoption), engine.worker_id())
             .await?;
     }
-    Ok(open_since.is_none())
+    Ok(unready)
+}
+
+fn warn_of_pause(blocker: &str) {
+    tracing::warn!(
+        "newly subscribed handlers are paused until {blocker} ends",
+        blocker = Escaped(blocker)
+    );
 }
 
 /// One subscription for each handler and each name of its event types, including former names.

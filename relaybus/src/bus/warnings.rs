@@ -127,10 +127,11 @@ pub(super) fn warn_about_connections(engine: &Engine, capabilities: Capabilities
 
 /// Deliveries of handlers that this process does not have are left alone for a process that has
 /// them. When nobody has, an operator must hear of it.
-pub(super) async fn warn_about_unknown_handlers(engine: &Engine) -> Result<()> {
+pub(super) async fn warn_about_unknown_handlers(engine: &Engine) {
     let known = engine.subscribers.known();
     let is_subscribed = |id: &HandlerId| known.subscriptions.iter().any(|one| one.handler == *id);
-    let backlogs = bounded_backlog(engine).await?;
+    // A role that only publishes cannot count deliveries.
+    let backlogs = bounded_backlog(engine).await.unwrap_or_default();
     let subscribed = known.subscriptions.iter().map(|one| &one.handler);
     let stored: BTreeSet<&HandlerId> = backlogs
         .iter()
@@ -151,7 +152,6 @@ pub(super) async fn warn_about_unknown_handlers(engine: &Engine) -> Result<()> {
             );
         }
     }
-    Ok(())
 }
 
 /// Logs the database's problems that `status` would show, such as a missing index that `setup` would have built.

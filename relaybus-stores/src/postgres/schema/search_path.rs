@@ -62,7 +62,7 @@ impl Schema {
         }
         Err(Error::configuration(format!(
             "the connection's `search_path` selects the schema `{current}`, but {} belong to a bus with another one, so each would handle the other's events: \
-             on the store's builder, call `.schema(\"{current}\")` for separate tables, or `.schema(\"{DEFAULT_SCHEMA}\")` to share these",
+             on the store's builder, call `.schema(\"{DEFAULT_SCHEMA}\")` to keep using these tables and their events, or `.schema(\"{current}\")` for new, empty ones",
             self.tables()
         )))
     }

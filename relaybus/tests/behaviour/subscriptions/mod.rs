@@ -4,6 +4,7 @@
 mod actions;
 mod adoption;
 mod derived_ids;
+mod open_transactions;
 mod registration;
 mod versions;
 mod without;
