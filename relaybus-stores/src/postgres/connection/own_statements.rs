@@ -28,9 +28,10 @@ const SETTINGS: [(&str, &str); 2] = [
     ("default_transaction_isolation", "read committed"),
     ("jit", "off"),
 ];
-/// How many times a statement checks for an idle connection before it opens a new one. sqlx tests a released connection
+/// How long a statement waits for an idle connection before it opens a new one. sqlx tests a released connection
 /// in another task, so without this wait the next statement would not find it idle yet.
-const RETURN_CHECKS: usize = 25;
+const RETURN_TIMEOUT: Duration = Duration::from_millis(50);
+/// How often that wait checks the pool anyway, because only a [`Pooled`] signals its return.
 const RETURN_CHECK_INTERVAL: Duration = Duration::from_millis(1);
 const TRIM_INTERVAL: Duration = Duration::from_secs(3);
 
@@ -84,12 +85,16 @@ impl Connections {
             ));
         });
         let pool: &PgPool = &self.internal_pool;
-        for _ in 0..RETURN_CHECKS {
-            if pool.num_idle() > 0 || !(1..INTERNAL_CONNECTIONS).contains(&pool.size()) {
-                break;
+        let returning = async {
+            loop {
+                let returned = self.link.watchdog.returned.notified();
+                if pool.num_idle() > 0 || !(1..INTERNAL_CONNECTIONS).contains(&pool.size()) {
+                    break;
+                }
+                timeout(RETURN_CHECK_INTERVAL, returned).await;
             }
-            sleep(RETURN_CHECK_INTERVAL).await;
-        }
+        };
+        timeout(RETURN_TIMEOUT, returning).await;
         Ok(pool)
     }
 

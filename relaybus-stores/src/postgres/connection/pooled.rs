@@ -87,6 +87,7 @@ impl Drop for Pooled {
             let watchdog = Arc::clone(&self.watchdog);
             detach(async move {
                 watchdog.watch(Origin::now(), returning.as_mut()).await;
+                watchdog.returned.notify_waiters();
             });
         } else {
             self.connection.close_on_drop();
