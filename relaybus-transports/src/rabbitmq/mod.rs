@@ -57,7 +57,7 @@
 //! 3. When you no longer need a rollback, you can delete `<queue>.relaybus-members` and the empty `<queue>.retry.*` queues.
 //!    Then delete the old queue if it is empty and nothing else is bound to it.
 //!
-//! The AMQP client logs up to two harmless errors when such a member starts. The log filter `lapin=off` hides them.
+//! The AMQP client logs a few harmless errors when such a member starts. The log filter `lapin=off` hides them.
 //!
 //! **0.11.0 does not read `<queue>.ordered`.** To roll back, start a member of 0.11.0 beside the new ones, and wait a minute
 //! for it to bind the old queue. When `<queue>.ordered` is empty, stop the new members and delete that queue, which otherwise

@@ -1,6 +1,7 @@
 //! The exchanges, queues and bindings that the transport declares.
 
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering::Relaxed};
+use std::time::Duration;
 
 use lapin::types::{AMQPValue, FieldTable, ShortString};
 use lapin::{Channel, ExchangeKind};
@@ -16,11 +17,14 @@ use super::message::text;
 use super::options::RabbitMqOptions;
 use super::queue::{ensure_queue, find_queue, name};
 use super::successor::{Stage, Successor};
-use crate::shared::background::lock;
+use crate::shared::background::{lock, sleep};
 
 /// About 25 days, so that the broker does not requeue a batch during a database outage. The broker sets an Erlang timer
 /// from this value without checking its range. RabbitMQ 4.2 reads it from the queue, and 4.3 also from the consumer.
 pub(super) const CONSUMER_TIMEOUT: (&str, i64) = ("x-consumer-timeout", i32::MAX as i64);
+/// Another waiting member holds the lock only while it binds.
+const LOCK_ATTEMPTS: usize = 3;
+const LOCK_RETRY_DELAY: Duration = Duration::from_millis(200);
 
 /// The exchanges and queues of one subscription.
 pub(super) struct Topology {
@@ -33,6 +37,8 @@ pub(super) struct Topology {
     arguments: Option<FieldTable>,
     /// Whether the broker has confirmed that the queue has these arguments, and so dead-letters a rejected message.
     pub(super) is_verified: AtomicBool,
+    /// Whether this member has bound its patterns during [`Stage::Waiting`], or found the old queue being emptied.
+    has_bound_in_wait: AtomicBool,
     pub(super) dead_exchange: Exchange,
     dead_queue: ShortString,
     /// The length of the dead-letter queue at the last check.
@@ -66,6 +72,7 @@ impl Topology {
             arguments: (!options.is_existing_queue).then(|| arguments(&dead_exchange, &queue)),
             queue,
             is_verified: AtomicBool::new(false),
+            has_bound_in_wait: AtomicBool::new(false),
             dead_exchange: Exchange::new(dead_exchange, Some(ExchangeKind::Direct)),
             dead_queue,
             dead_letters: AtomicU32::new(0),
@@ -172,18 +179,28 @@ impl Topology {
         if successor.stage() != Stage::Waiting {
             return self.bind_to(channel, self.current_queue()).await;
         }
-        let locking: Channel = link.channel().await?;
-        if !successor.try_lock(&locking).await? {
+        if self.has_bound_in_wait.load(Relaxed) {
             return Ok(());
         }
-        let binding = async {
-            match find_queue(channel, &self.queue).await?.consumer_count() {
-                0 => self.bind_to(channel, &successor.name).await,
-                _ => self.bind_to(channel, &self.queue).await,
+        for _ in 0..LOCK_ATTEMPTS {
+            let locking: Channel = link.channel().await?;
+            if successor.try_lock(&locking).await? {
+                let bound = self.bind_read_queue(channel).await;
+                successor.unlock(&locking).await.and(bound)?;
+                break;
             }
-        };
-        let bound = binding.await;
-        successor.unlock(&locking).await.and(bound)
+            sleep(LOCK_RETRY_DELAY).await;
+        }
+        self.has_bound_in_wait.store(true, Relaxed);
+        Ok(())
+    }
+
+    /// Under the lock, only a member of an earlier release can be reading the old queue.
+    async fn bind_read_queue(&self, channel: &Channel) -> lapin::Result<()> {
+        match find_queue(channel, &self.queue).await?.consumer_count() {
+            0 => self.bind_to(channel, &self.successor.name).await,
+            _ => self.bind_to(channel, &self.queue).await,
+        }
     }
 
     async fn bind_to(&self, channel: &Channel, queue: &ShortString) -> lapin::Result<()> {

@@ -25,8 +25,6 @@ pub(super) const NEW_HANDLER: &str = "the handler is new and needs past events";
 pub(super) const OPEN_TRANSACTION: &str = "a transaction was open when the handler subscribed";
 /// Bounds the size of a backfill's entry in the audit log.
 const MAX_COMMITTED: usize = 2_000;
-/// The most events that `start` reads to rule out a backfill.
-const MAX_LOOKED_AT: usize = 10_000;
 
 /// Which of the stored events of its types a handler is owed.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -103,9 +101,9 @@ impl Subscriber {
 
 impl Admin {
     /// Makes the subscribers await the events of the transactions that have been open `since`. A scan cannot tell those
-    /// events from others afterwards, so this notes the newest ones that have already committed.
+    /// events from others afterwards, so this notes which ones have already committed.
     ///
-    /// If that time is unknown, a subscriber awaits the last hour before `now`, or as much of it as the note covers.
+    /// If that time is unknown, a subscriber awaits the last hour before `now`, or as much of its end as the note covers.
     pub(crate) async fn await_transactions(
         &self,
         subscribers: &mut [Subscriber],
@@ -114,16 +112,19 @@ impl Admin {
     ) -> Result {
         let (store, mut after) = (self.subscription_store(), None);
         let from: Timestamp = since.unwrap_or(now.before(HOUR));
-        let mut newest: Vec<BTreeSet<(Timestamp, u64)>> = vec![BTreeSet::new(); subscribers.len()];
+        let mut noted: Vec<BTreeSet<(Timestamp, u64)>> = vec![BTreeSet::new(); subscribers.len()];
         loop {
             let page = store.scan_events(Some(from), after.as_deref(), BATCH);
             let page = page.await?;
-            for (one, newest) in subscribers.iter_mut().zip(&mut newest) {
+            for (one, noted) in subscribers.iter_mut().zip(&mut noted) {
                 let lacking = page.items.iter().filter(|event| one.lacks(event));
-                newest.extend(lacking.map(|one| (one.stored_at, stable_hash(one.id.as_str()))));
+                noted.extend(lacking.map(|one| (one.stored_at, stable_hash(one.id.as_str()))));
                 let open_since: &mut Timestamp = one.adoption.open_since.get_or_insert(from);
-                while newest.len() > MAX_COMMITTED {
-                    if let Some((dropped, _)) = newest.pop_first().filter(|_| since.is_none()) {
+                while noted.len() > MAX_COMMITTED {
+                    // Either way, the handler gets an unbroken series of events.
+                    if since.is_some() {
+                        noted.pop_last();
+                    } else if let Some((dropped, _)) = noted.pop_first() {
                         *open_since = dropped.after(Duration::from_micros(1)).max(*open_since);
                     }
                 }
@@ -133,19 +134,14 @@ impl Admin {
                 break;
             }
         }
-        for (one, newest) in subscribers.iter_mut().zip(newest) {
-            one.adoption.committed = newest.into_iter().map(|(_, hash)| hash).collect();
+        for (one, noted) in subscribers.iter_mut().zip(noted) {
+            one.adoption.committed = noted.into_iter().map(|(_, hash)| hash).collect();
         }
         Ok(())
     }
 
-    /// Keeps those subscribers that are owed a stored event. One scan serves them all. If `may_guess`, a long scan ends
-    /// early and keeps all that could be owed one, which leaves the search to their backfills.
-    pub(crate) async fn owed(
-        &self,
-        mut subscribers: Vec<Subscriber>,
-        may_guess: bool,
-    ) -> Result<Vec<Subscriber>> {
+    /// Keeps those subscribers that are owed a stored event. One scan serves them all.
+    pub(crate) async fn owed(&self, mut subscribers: Vec<Subscriber>) -> Result<Vec<Subscriber>> {
         subscribers.retain(|one| one.adoption.since().is_some());
         let Some(since) = subscribers
             .iter()
@@ -155,12 +151,10 @@ impl Admin {
             return Ok(Vec::new());
         };
         let (store, mut owed, mut after) = (self.subscription_store(), Vec::new(), None);
-        let mut looked_at: usize = 0;
-        while !may_guess || looked_at < MAX_LOOKED_AT {
+        loop {
             let page = store
                 .scan_events(Some(since), after.as_deref(), BATCH)
                 .await?;
-            looked_at += page.items.len();
             let adopters = self.adopters(&page.items).await?;
             owed.extend(subscribers.extract_if(.., |one| {
                 page.items
@@ -172,8 +166,6 @@ impl Admin {
                 return Ok(owed);
             }
         }
-        owed.append(&mut subscribers);
-        Ok(owed)
     }
 
     /// The handlers that may have adopted one of `events`. A backfill is recorded before it adds a delivery, so this must

@@ -25,7 +25,7 @@ use crate::admin::Admin;
 use crate::admin::adoption::{Adoption, Subscriber};
 use crate::clock::Timestamp;
 use crate::engine::{Engine, HandlerSpec};
-use crate::error::Result;
+use crate::error::{Error, Result};
 use crate::escaped::Escaped;
 use crate::event::{EventType, TakenType};
 use crate::handler_id::HandlerId;
@@ -82,19 +82,20 @@ impl Manual {
 
         let handlers: Vec<HandlerId> = engine.handlers.by_id.keys().cloned().collect();
         let admin = admin(engine);
-        let known = engine.subscribers.known();
-        let is_waiting = |one: &Subscription| !one.is_ready && handlers.contains(&one.handler);
-        if known.subscriptions.iter().any(is_waiting) {
-            let clock = engine.clock.as_ref();
-            if let Some(blocker) = announce_within(store, clock, TRANSACTION_TIMEOUT).await? {
-                // The other handlers can run, and a later run continues the backfills.
-                warn_of_pause(&blocker);
-                return Ok(());
-            }
-        }
-        admin
+        match admin
             .continue_backfills(&handlers, engine.worker_id())
-            .await?;
+            .await
+        {
+            // A transaction is still open. The other handlers can run, and a later run continues the backfills.
+            Err(
+                error @ Error::Store {
+                    retryable: true, ..
+                },
+            ) => {
+                engine.observers.failure(Stage::Backfill, &error);
+            }
+            continued => continued?,
+        }
         *registered_at = Some(engine.clock.monotonic());
         Ok(())
     }
@@ -239,7 +240,10 @@ async fn take_effect(
     }));
     match blocker.filter(|_| !unready.is_empty()) {
         Some(blocker) => {
-            warn_of_pause(&blocker);
+            tracing::warn!(
+                "newly subscribed handlers are paused until {blocker} ends",
+                blocker = Escaped(&blocker)
+            );
             let now = engine.now().before(CLOCK_MARGIN);
             let since = store.oldest_transaction().await?.map(|age| now.before(age));
             admin
@@ -248,8 +252,7 @@ async fn take_effect(
         }
         None => {
             unready.clear();
-            // Without reports, a handler that seems new may be running, so it is not paused on suspicion.
-            subscribers = admin.owed(subscribers, engine.options.reports).await?;
+            subscribers = admin.owed(subscribers).await?;
         }
     }
     for Subscriber {
@@ -262,13 +265,6 @@ async fn take_effect(
             .await?;
     }
     Ok(unready)
-}
-
-fn warn_of_pause(blocker: &str) {
-    tracing::warn!(
-        "newly subscribed handlers are paused until {blocker} ends",
-        blocker = Escaped(blocker)
-    );
 }
 
 /// One subscription for each handler and each name of its event types, including former names.

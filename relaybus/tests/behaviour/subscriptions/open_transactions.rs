@@ -1,4 +1,4 @@
-//! What handlers wait for and get when they subscribe beside a transaction that stays open, or in a busy store.
+//! What handlers wait for and get when they subscribe beside a transaction that stays open.
 
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 
@@ -84,6 +84,7 @@ async fn a_drain_beside_another_process_s_transaction_runs_the_other_handlers() 
     let job = job.handler(recording("new", &[PLACED]).0).build().unwrap();
     assert_eq!(job.drain().await.unwrap(), 1);
     open.commit().await.unwrap();
+    pass(secs(10)).await;
     assert_eq!(job.drain().await.unwrap(), 1);
 }
 
@@ -106,19 +107,4 @@ async fn a_transaction_of_unknown_age_gives_a_new_handler_no_events_that_others_
     open.commit().await.unwrap();
     pass(secs(15)).await;
     assert_eq!((handled.count(), &handled.all()[0].id), (1, &late));
-}
-
-#[tokio::test(start_paused = true)]
-async fn start_leaves_the_search_of_a_busy_hour_to_a_backfill() {
-    let service = Service::new();
-    let api = service.api();
-    let batch: EventBatch = (0..12_000).map(|_| shipped("s")).collect();
-    api.publish_all_detached(batch).await.unwrap();
-    api.publish_detached(placed("o", 1)).await.unwrap();
-    let (handler, handled) = recording("h", &[PLACED]);
-    let builder = RelayBus::builder(counting(&service, "scan_events")).clock(service.clock);
-    let worker = started(builder.handler(handler)).await;
-    assert_eq!(worker.store().1.load(Relaxed), 20);
-    pass(secs(15)).await;
-    assert_eq!(handled.count(), 1);
 }
