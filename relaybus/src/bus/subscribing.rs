@@ -222,21 +222,7 @@ async fn take_effect(
     }
     let mut subscribers = Vec::from_iter(open.iter().map(|id| {
         let has_run = is_subscribed(id) || is_reported(id);
-        let spec = &engine.handlers.by_id[id];
-        let is_new = !has_run && spec.backfill.is_none();
-        let adoption = Adoption {
-            unrouted_since: is_new.then(|| engine.now().before(HOUR)),
-            // These events may have been received, which a route must not send back.
-            all_since: built_at.filter(|_| is_new && !id.is_route()),
-            source: engine.options.source.to_string(),
-            may_be_received: names_of(spec).any(|name| engine.handles_a_version_of(name)),
-            ..Adoption::default()
-        };
-        Subscriber {
-            handler: id.clone(),
-            types: names_of(spec).cloned().collect(),
-            adoption,
-        }
+        subscriber(engine, id, has_run, built_at)
     }));
     match blocker.filter(|_| !unready.is_empty()) {
         Some(blocker) => {
@@ -265,6 +251,30 @@ async fn take_effect(
             .await?;
     }
     Ok(unready)
+}
+
+/// Only a new handler without a declared backfill adopts events.
+fn subscriber(
+    engine: &Engine,
+    id: &HandlerId,
+    has_run: bool,
+    built_at: Option<Timestamp>,
+) -> Subscriber {
+    let spec = &engine.handlers.by_id[id];
+    let is_new = !has_run && spec.backfill.is_none();
+    let adoption = Adoption {
+        unrouted_since: is_new.then(|| engine.now().before(HOUR)),
+        // These events may have been received, which a route must not send back.
+        all_since: built_at.filter(|_| is_new && !id.is_route()),
+        source: engine.options.source.to_string(),
+        may_be_received: names_of(spec).any(|name| engine.handles_a_version_of(name)),
+        ..Adoption::default()
+    };
+    Subscriber {
+        handler: id.clone(),
+        types: names_of(spec).cloned().collect(),
+        adoption,
+    }
 }
 
 /// One subscription for each handler and each name of its event types, including former names.
