@@ -114,7 +114,7 @@ fn moved(new: &HandlerId, old: &HandlerId, event_type: &EventType) -> Error {
         false => format!("`prefix = \"{}\"`", prefix_of(id)),
     };
     Error::configuration(format!(
-        "handler `{new}` is new, and the store expects `{old}` to handle `{event_type}`: if you moved or renamed it, set {} so that it keeps its events, and if it is a separate handler, set {}, or run `relaybus unsubscribe {old}` if that one is gone for good",
+        "handler `{new}` is new, and the store expects `{old}` to handle `{event_type}`: if you moved or renamed it, set {} so that it keeps its events, and if it is a separate handler, set {}, or run `relaybus unsubscribe {old}` if you removed the old one",
         setting(old),
         setting(new)
     ))

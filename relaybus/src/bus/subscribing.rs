@@ -86,7 +86,7 @@ impl Manual {
             .continue_backfills(&handlers, engine.worker_id())
             .await
         {
-            // A transaction is still open. The other handlers can run, and a later run continues the backfills.
+            // Usually a transaction is still open. The other handlers can run, and a later run continues the backfills.
             Err(
                 error @ Error::Store {
                     retryable: true, ..

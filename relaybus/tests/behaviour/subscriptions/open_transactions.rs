@@ -3,28 +3,26 @@
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 
 use relaybus::store::{Intercepted, Interceptor, Part};
-use relaybus::{EventBatch, MemoryStore, RelayBus};
+use relaybus::{EventBatch, RelayBus};
 
 use super::{PLACED, SHIPPED, Service, recording, started};
 use crate::kit::{pass, placed, secs, shipped};
 
-/// Counts the calls of one store operation.
-struct Calls(&'static str, AtomicUsize);
+/// Counts the changes of the subscriptions' version, each of which begins a wait for transactions.
+#[derive(Default)]
+struct Announcements(AtomicUsize);
 
-impl Interceptor for Calls {
+impl Interceptor for Announcements {
     async fn call<'a, T: Send + 'a>(
         &'a self,
         _: Part,
         name: &'static str,
         work: impl Future<Output = relaybus::Result<T>> + Send + 'a,
     ) -> relaybus::Result<T> {
-        self.1.fetch_add(usize::from(name == self.0), Relaxed);
+        self.0
+            .fetch_add(usize::from(name == "advance_version"), Relaxed);
         work.await
     }
-}
-
-fn counting(service: &Service, name: &'static str) -> Intercepted<MemoryStore, Calls> {
-    Intercepted::new(service.store.clone(), Calls(name, AtomicUsize::new(0)))
 }
 
 #[tokio::test(start_paused = true)]
@@ -56,7 +54,8 @@ async fn the_backfills_of_many_new_handlers_wait_for_transactions_together() {
     let mut open = api.begin().await.unwrap();
     let publish = api.publish(open.store_transaction(), placed("o", 1));
     publish.await.unwrap();
-    let mut builder = RelayBus::builder(counting(&service, "advance_version")).clock(service.clock);
+    let store = Intercepted::new(service.store.clone(), Announcements::default());
+    let mut builder = RelayBus::builder(store).clock(service.clock);
     let mut seen = Vec::new();
     for number in 0..12 {
         let (handler, handled) = recording(&format!("h{number}"), &[PLACED]);
@@ -68,7 +67,7 @@ async fn the_backfills_of_many_new_handlers_wait_for_transactions_together() {
     open.commit().await.unwrap();
     pass(secs(5)).await;
     assert!(seen.iter().all(|handled| handled.count() == 1));
-    assert_eq!(worker.store().1.load(Relaxed), 2);
+    assert_eq!(worker.store().0.load(Relaxed), 2);
 }
 
 #[tokio::test(start_paused = true)]
