@@ -477,10 +477,11 @@ fn at_full_size(tally: &mut Tally) -> Outcome {
     Servers::start(&["mongodb"])?.run(FULL_SIZES.map(suite).into(), tally)
 }
 
-/// Reuses the build of plain `cargo test`, because the full suite does not build the core's tests.
+/// Builds the core alone, optimised and with debug assertions.
 fn with_many_services(tally: &mut Tally) -> Outcome {
     let mut command = workspace::cargo();
-    command.args(["test", "--test", "behaviour", "generated_services::"]);
+    command.args(["test", "--profile=optimised", "--package=relaybus"]);
+    command.args(["--test", "behaviour", "generated_services::"]);
     command.env("RELAYBUS_SERVICE_SEEDS", "300");
     let name = "generated services".to_owned();
     Servers::start(&[])?.run(vec![Suite { name, command }], tally)
