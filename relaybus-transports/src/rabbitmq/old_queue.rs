@@ -2,7 +2,8 @@
 //!
 //! When the old queue has no consumer, a member binds the successor, unbinds the old queue, and stores what that queue
 //! holds. Only then does it subscribe to the successor. Every message is in at least one of the two queues, the old queue
-//! has the earlier ones, and the inbox drops the overlap. A lock keeps two members from reading the old queue at once.
+//! has the earlier ones, and the inbox drops the overlap. The member holds a lock throughout, so that no other member
+//! reads the old queue, or binds it again after a gap.
 //!
 //! The old queue is read for as long as it exists, because its retry queues and its other bindings still fill it. That
 //! has its own connection, so that a failure does not requeue the successor's messages.
@@ -57,15 +58,25 @@ impl OldQueue {
             let is_waiting: bool = !is_moved && old.consumer_count() > 0;
             status.report(Part::OldQueue, is_waiting.then(|| STANDBY.to_owned()));
             if old.consumer_count() == 0 && (!is_moved || old.message_count() > 0) {
-                self.unbind(link, is_moved).await?;
-                if self.empty(link).await? {
-                    successor.advance(Stage::Moved);
-                }
+                self.take_over(link, is_moved).await?;
             }
             status.report(Part::Move, None);
             stopping.run_until_cancelled(sleep(CHECK_INTERVAL)).await;
         }
         Ok(())
+    }
+
+    /// Moves the group, unless another member has the lock. An error closes the connection, which releases the lock.
+    async fn take_over(&self, link: &Link, is_moved: bool) -> lapin::Result<()> {
+        let (successor, channel) = (&self.settler.topology.successor, link.channel().await?);
+        if !successor.try_lock(&channel).await? {
+            return Ok(());
+        }
+        self.unbind(link, is_moved).await?;
+        if self.empty(link).await? {
+            successor.advance(Stage::Moved);
+        }
+        successor.unlock(&channel).await
     }
 
     async fn unbind(&self, link: &Link, is_moved: bool) -> lapin::Result<()> {
@@ -91,19 +102,10 @@ impl OldQueue {
         if counts.message_count() == 0 || counts.consumer_count() > 0 {
             return Ok(counts.consumer_count() == 0);
         }
-        let successor = &self.settler.topology.successor;
-        if !successor.try_lock(&channel).await? {
-            return Ok(false);
-        }
-        let counts = find_queue(&channel, old).await?;
-        let mut is_stored: bool = counts.consumer_count() == 0;
-        if is_stored && counts.message_count() > 0 {
-            let (reading, count) = (link.channel().await?, counts.message_count().into());
-            let consumer = self.reader.subscribe(&reading, old).await?;
-            let read = self.reader.read(link, &reading, consumer, count, MAX_IDLE);
-            is_stored = read.await?;
-        }
-        successor.unlock(&channel).await.map(|()| is_stored)
+        let consumer = self.reader.subscribe(&channel, old).await?;
+        let count = counts.message_count().into();
+        let read = self.reader.read(link, &channel, consumer, count, MAX_IDLE);
+        read.await
     }
 }
 

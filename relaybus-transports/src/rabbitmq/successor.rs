@@ -34,7 +34,7 @@ pub(super) enum Stage {
 pub(super) struct Successor {
     old: ShortString,
     pub(super) name: ShortString,
-    /// The exclusive queue that a member holds while it reads or binds the old queue.
+    /// The exclusive queue that a member holds while it reads, binds or unbinds the old queue.
     lock: ShortString,
     /// An exchange that only shows whether the successor exists. Nothing is sent to it.
     marker: Exchange,

@@ -301,8 +301,10 @@ async fn the_successor_stays_in_use_after_the_old_queue_is_deleted() {
     group.assert_all_arrive_in_order().await;
 }
 
+/// The holder acts as a waiting member whose bind arrives late. Had the old queue been unbound meanwhile, it would lack
+/// some messages, and its later ones would overtake them.
 #[tokio::test]
-async fn only_the_holder_of_the_lock_reads_the_old_queue() {
+async fn only_the_holder_of_the_lock_unbinds_and_reads_the_old_queue() {
     let (group, logs) = (
         OldGroup::new(Rig::new(), OldMode::Default).await,
         Logs::capture(),
@@ -321,6 +323,9 @@ async fn only_the_holder_of_the_lock_reads_the_old_queue() {
     })
     .await;
     assert_eq!(group.heard.ids(), [""; 0]);
+    group.send(5).await;
+    group.bind_old_queue("orders.*").await;
+    group.send(5).await;
     holder
         .queue_delete(lock.into(), Default::default())
         .await
