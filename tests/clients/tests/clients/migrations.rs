@@ -161,10 +161,11 @@ fn url_of<C: Client>(lab: &Lab<C>) -> String {
 }
 
 async fn cost_no_event<C: Tested>(cases: &[Case], forms: &[Form], is_supplied: bool) {
-    let lab = Lab::<C>::open(Route::Direct).await;
     let mut failed: Vec<String> = Vec::new();
-    for case in cases {
-        for &form in forms {
+    for &form in forms {
+        // Each form has its own handler, which stays subscribed after its worker has stopped.
+        let lab = Lab::<C>::open(Route::Direct).await;
+        for case in cases {
             let worker = Worker::migrated(&lab, *case, form, is_supplied).await;
             worker
                 .publish(if let Form::Batch = form { 4 } else { 1 })
