@@ -52,7 +52,7 @@ impl Sessions {
                 self.db
                     .connections
                     .query(filter)
-                    .top(read.limit, doc! { "h": 1, "q": 1, "u": 1 })
+                    .top(read.limit, doc! { "h": 1, "q": 1, "u": 1, "l": 1, "n": 1 })
             });
         reads.collect()
     }

@@ -220,10 +220,11 @@ impl Sessions {
         if !held.is_empty() {
             filter.insert("_id", doc! { "$nin": held });
         }
+        // Delayed events of one key can be due at the same time. Shards keep their order only if the sort has it.
         self.db
             .connections
             .query(filter)
-            .top(*limit, doc! { "u": 1 })
+            .top(*limit, doc! { "u": 1, "l": 1, "n": 1 })
     }
 
     /// Builds the query that reads the oldest due deliveries with a key, at most `WINDOW` of them, and groups them by
