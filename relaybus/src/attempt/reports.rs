@@ -2,9 +2,10 @@
 
 use std::time::Duration;
 
+use super::work::Member;
 use crate::engine::{Engine, HandlerSpec};
 use crate::error::Error;
-use crate::observe::{HandlerFinished, HandlerStarted, Interest};
+use crate::observe::{HandlerFinished, HandlerStarted, Interest, LeaseLost};
 use crate::store::Claimed;
 
 /// The start time of an attempt that is being measured.
@@ -71,4 +72,15 @@ pub(super) fn finished(
     engine.observers.call(Interest::HANDLER, |observer| {
         observer.handler_finished(&report)
     });
+}
+
+/// Reports a lost lease for the members that follow another of their key. The dispatcher releases those without a
+/// report, although a commit that was in doubt may have completed them.
+pub(super) fn lost_behind(engine: &Engine, members: &[Member]) {
+    for pair in members.windows(2).filter(|pair| pair[0].run == pair[1].run) {
+        let attempt = pair[1].claimed.info();
+        engine.observers.call(Interest::DELIVERY, |observer| {
+            observer.lease_lost(&LeaseLost { attempt })
+        });
+    }
 }

@@ -211,6 +211,9 @@ impl Runner<'_> {
         let count: usize = match effect(self, &ending, &progress, deliveries) {
             Effect::Ends(count) => count,
             Effect::RetriesWith(shorter) => {
+                if matches!(ending, Ending::LeaseLost) && self.cancel.token.is_cancelled() {
+                    reports::lost_behind(engine, &members[..progress.given]);
+                }
                 self.report_split(&deliveries[0], ending, redacted.as_ref(), &progress);
                 return Tried::Shorten(shorter);
             }

@@ -226,7 +226,7 @@ pub struct DeliveryDead<'a> {
 }
 
 /// A report that the worker lost its lease (its time-limited right to process a delivery) while the handler was
-/// running. The delivery will run again, possibly on another worker.
+/// running. The delivery will run again, possibly on another worker, unless its transaction had already committed.
 #[derive(Debug)]
 #[non_exhaustive]
 pub struct LeaseLost<'a> {

@@ -191,7 +191,12 @@ fn check_deliveries(world: &World) {
             );
             world.model(|model| model.broke("effects exactly once", name, text));
         }
-        if delivery.reports == 0 && delivery.has_ended() && must_report(world, delivery) {
+        // If the lease runs out while the commit of a batch is in doubt, the worker can report only that.
+        let is_told: bool = delivery.reports > 0
+            || expected == 1
+                && plan.batching != Batching::None
+                && delivery.lost_by == delivery.ended_by;
+        if !is_told && delivery.has_ended() && must_report(world, delivery) {
             let text = format!("nobody was told of its end: {delivery:?}");
             world.model(|model| model.broke("one terminal outcome", name, text));
         }

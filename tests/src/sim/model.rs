@@ -58,6 +58,8 @@ pub(crate) struct Delivery {
     /// The process and the fencing token of each successful attempt.
     pub(crate) succeeded: Vec<(String, LeaseToken)>,
     pub(crate) reports: u32,
+    /// The last process that reported the loss of its lease.
+    pub(crate) lost_by: Option<String>,
     /// How often an operator has requeued the delivery.
     pub(crate) requeues: u32,
     /// The process that completed or dead-lettered the delivery.
@@ -536,6 +538,7 @@ impl Delivery {
             effects: 0,
             succeeded: Vec::new(),
             reports: 0,
+            lost_by: None,
             requeues: 0,
             ended_by: None,
         }

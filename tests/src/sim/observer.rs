@@ -44,6 +44,13 @@ impl Observer for SimObserver {
                 "reports {}: lease lost",
                 report.attempt.delivery_id()
             ));
+            let AttemptInfo { handler, event, .. } = report.attempt;
+            let name = (handler.to_string(), event.id.to_string());
+            self.0.world.model(|model| {
+                if let Some(delivery) = model.deliveries.get_mut(&name) {
+                    delivery.lost_by = Some(self.0.name.clone());
+                }
+            });
         }
     }
 
