@@ -556,6 +556,36 @@ async fn a_lost_lease_is_reported_once_per_delivery() {
     bus.stop().await.unwrap();
 }
 
+#[tokio::test(start_paused = true)]
+async fn a_lost_lease_is_reported_for_each_event_of_a_batch() {
+    let (observer, seen) = recorder(Interest::DELIVERY);
+    let cut_off = Probe::new(MemoryStore::new());
+    let stuck = Handler::transactional("slow", |event: Envelope<Placed>, _, _| {
+        Box::pin(async move {
+            if event.payload.number == 2 {
+                std::future::pending::<()>().await;
+            }
+            Ok(())
+        })
+    });
+    let bus = builder(cut_off.clone())
+        .observer(observer)
+        .handler(stuck.batch(10))
+        .build()
+        .unwrap();
+    let events = Vec::from_iter((0..3).map(|number| placed("a", number)));
+    bus.publish_all_detached(events).await.unwrap();
+    bus.start().await.unwrap();
+    pass(secs(1)).await;
+    for call in ["turn", "settle"] {
+        cut_off.always(call, Fault::Fail);
+    }
+    pass(secs(40)).await;
+    cut_off.once("settle", Fault::SessionLost);
+    pass(secs(60)).await;
+    assert_eq!(seen.all(), ["lost slow order.placed.v1 1 false"; 3]);
+}
+
 /// An observer whose hooks panic.
 struct Clumsy(Seen);
 
