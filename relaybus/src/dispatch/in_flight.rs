@@ -406,9 +406,9 @@ impl InFlight {
         freed.bytes = 0;
         for run in runs {
             if let Some(run) = self.runs.get(run).and_then(Option::as_ref) {
-                freed
-                    .handlers
-                    .extend((!run.is_light).then_some(run.handler));
+                // A shared slot counts once, and only the last of its runs frees it.
+                let frees_slot: bool = !run.is_light && run.slot.is_none();
+                freed.handlers.extend(frees_slot.then_some(run.handler));
                 freed.bytes = freed.bytes.saturating_add(run.bytes);
             }
         }

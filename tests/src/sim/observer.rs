@@ -61,6 +61,11 @@ impl Observer for SimObserver {
                 "reports failure at {}: {message}",
                 report.stage.as_str()
             ));
+            // The bus restarts a task that panics, which would hide the bug.
+            if message.contains("and will restart in") {
+                let text: String = message.to_string();
+                self.0.world.violate("no task panics", text, Vec::new());
+            }
         }
     }
 }
