@@ -72,7 +72,10 @@ impl Model {
             self.broke("no plaintext is stored", &(String::new(), id.clone()), text);
         }
         let missed: Option<&String> = self.subscribed.iter().find(|&handler| {
+            // A transaction that outlasts `start` is left to the backfill, which `missing_backfill` checks.
+            let is_paused: bool = self.handlers[handler].backfills && !self.has_started(handler);
             self.handlers[handler].beta == is_beta
+                && !is_paused
                 && !event.handlers.iter().any(|own| own.as_str() == handler)
         });
         if let Some(handler) = missed {
@@ -98,11 +101,7 @@ impl Model {
                 "added by a backfill",
             );
         }
-        if self
-            .deliveries
-            .iter()
-            .any(|(other, delivery)| other.0 == name.0 && delivery.starts > 0)
-        {
+        if self.has_started(&name.0) {
             self.broke(
                 "a backfill pauses its handler",
                 name,
@@ -111,6 +110,11 @@ impl Model {
         }
         self.add_delivery(name);
         true
+    }
+
+    fn has_started(&self, handler: &str) -> bool {
+        let mut all = self.deliveries.iter();
+        all.any(|(name, delivery)| name.0 == handler && delivery.starts > 0)
     }
 
     /// A delivery that a backfill has yet to add.
