@@ -169,4 +169,4 @@ impl PgClientPool for DatabaseConnection {
     }
 }
 
-crate::precompile::precompile!(crate::postgres::clients::ClientStore<DatabaseConnection>);
+crate::precompile::precompile!(pool: DatabaseConnection);

@@ -208,4 +208,4 @@ impl PgClientPool for PgPool {
     }
 }
 
-crate::precompile::precompile!(crate::postgres::clients::ClientStore<PgPool>);
+crate::precompile::precompile!(pool: PgPool);

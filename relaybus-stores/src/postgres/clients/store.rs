@@ -51,6 +51,7 @@ impl PostgresStore {
     /// and for publishing without a transaction, the store still uses its own connections.
     #[must_use]
     #[doc(alias("diesel", "sea-orm", "deadpool", "tokio-postgres"))]
+    #[inline(never)]
     pub fn transactions_on<P: PgClientPool>(self, pool: P) -> ClientStore<P> {
         let mut parts: Parts = self.parts.clone();
         let client = Arc::new(Client {
