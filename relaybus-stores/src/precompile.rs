@@ -11,13 +11,13 @@
 //!
 //! | Store | Debug | `opt-level=3` |
 //! | --- | --: | --: |
-//! | SQLite | 27,000 | 112,000 |
-//! | PostgreSQL | 27,000 | 166,000 |
-//! | PostgreSQL with a deadpool-postgres pool | 27,000 | 172,000 |
-//! | MongoDB | 27,000 | 70,000 |
-//! | In memory | 48,000 | 94,000 |
+//! | SQLite | 29,000 | 109,000 |
+//! | PostgreSQL | 28,000 | 169,000 |
+//! | PostgreSQL with a deadpool-postgres pool | 28,000 | 174,000 |
+//! | MongoDB | 29,000 | 71,000 |
+//! | In memory | 43,000 | 88,000 |
 //!
-//! Each further event, with its handler and transaction, adds 4,900 lines to a debug build. The methods of
+//! Each further event, with its handler and transaction, adds 5,100 lines to a debug build. The methods of
 //! `bus.admin()` are compiled in the crate that calls them, so that other services do not pay for them.
 //!
 //! `cargo xtask new-user` prints these figures, here for Rust 1.95 on x86-64 Linux. It counts instructions before any
