@@ -483,6 +483,14 @@ async fn a_worker_with_a_separate_lagging_clock_is_not_taken_over_while_renewing
         .open_session(&request)
         .await
         .unwrap();
+    // Point the session at a liveness lock that no store of this process holds, like that of another process.
+    let name = format!("bus.db.relaybus-session-{:032x}", 2);
+    let lock = std::fs::File::create(fixture.folder.path().join(name)).unwrap();
+    lock.lock().unwrap();
+    let options = SqliteConnectOptions::new().filename(fixture.store.path());
+    let mut raw = options.connect().await.unwrap();
+    let rename = "UPDATE relaybus_sessions SET owner = replace(owner, '1', '2')";
+    raw.execute(rename).await.unwrap();
     let mut ahead = Worker::new(&fixture.peer().await, at(600)).await;
     let mut taken_over_at = None;
     for second in (0..200).step_by(10) {
