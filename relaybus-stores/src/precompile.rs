@@ -30,14 +30,6 @@ use std::task::{Context, Poll};
 /// Instantiates `RelayBusBuilder::build` for a store, and with it `AnyStore::new` and all of the store's `EventStore` methods. The
 /// compiler generates the code even for an unused static, and the linker discards it if the application does not need it.
 macro_rules! precompile {
-    // `transactions_on` instantiates the client's `Backend` methods.
-    (pool: $pool:ty) => {
-        static _ON: fn(
-            crate::PostgresStore,
-            $pool,
-        ) -> crate::postgres::clients::ClientStore<$pool> = crate::PostgresStore::transactions_on;
-        crate::precompile::precompile!(crate::postgres::clients::ClientStore<$pool>);
-    };
     ($store:ty) => {
         static _BUILD: fn(
             relaybus::bus::RelayBusBuilder<$store>,

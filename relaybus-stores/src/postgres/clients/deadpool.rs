@@ -160,4 +160,4 @@ impl PgClientPool for Pool {
     }
 }
 
-crate::precompile::precompile!(pool: Pool);
+precompile_pool!(Pool);

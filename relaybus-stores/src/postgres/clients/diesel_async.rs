@@ -150,4 +150,4 @@ impl PgClientPool for Pool<AsyncPgConnection> {
     }
 }
 
-crate::precompile::precompile!(pool: Pool<AsyncPgConnection>);
+precompile_pool!(Pool<AsyncPgConnection>);

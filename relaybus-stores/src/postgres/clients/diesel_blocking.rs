@@ -200,7 +200,7 @@ impl PgClientPool for Pool<ConnectionManager<PgConnection>> {
     }
 }
 
-crate::precompile::precompile!(pool: Pool<ConnectionManager<PgConnection>>);
+precompile_pool!(Pool<ConnectionManager<PgConnection>>);
 
 /// r2d2 reports every failure as a timeout. Only the server's English message shows a rejected login.
 fn no_connection(error: PoolError) -> PgClientError {

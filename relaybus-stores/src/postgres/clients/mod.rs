@@ -105,6 +105,21 @@ macro_rules! adapter {
     };
 }
 
+/// Like `precompile!`, for the store on a client's pool. `transactions_on` instantiates its `Backend` methods.
+#[allow(
+    unused_macros,
+    reason = "only the adapters use it, and each has a feature"
+)]
+macro_rules! precompile_pool {
+    ($pool:ty) => {
+        static _ON: fn(
+            crate::PostgresStore,
+            $pool,
+        ) -> crate::postgres::clients::ClientStore<$pool> = crate::PostgresStore::transactions_on;
+        crate::precompile::precompile!(crate::postgres::clients::ClientStore<$pool>);
+    };
+}
+
 #[cfg(feature = "deadpool-postgres-0_14")]
 pub mod deadpool_0_14;
 #[cfg(feature = "deadpool-postgres-0_15")]

@@ -169,4 +169,4 @@ impl PgClientPool for DatabaseConnection {
     }
 }
 
-crate::precompile::precompile!(pool: DatabaseConnection);
+precompile_pool!(DatabaseConnection);

@@ -208,4 +208,4 @@ impl PgClientPool for PgPool {
     }
 }
 
-crate::precompile::precompile!(pool: PgPool);
+precompile_pool!(PgPool);
