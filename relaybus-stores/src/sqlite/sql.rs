@@ -216,7 +216,7 @@ type Part = (&'static str, usize);
 
 /// The cache key of a generated statement: the name of its SQL template, and the optional or repeated sections that it
 /// includes.
-type VariantKey = (&'static str, SmallVec<[Part; 10]>);
+type VariantKey = (&'static str, SmallVec<Part, 10>);
 
 /// A sample statement for the query plan tests: its name, the name of its SQL template, and the template sections to
 /// include.
@@ -363,7 +363,7 @@ impl Sql {
     pub(super) fn variant(&self, name: &'static str, parts: &[Part]) -> Statement {
         let mut variant = self.variant.lock().unwrap_or_else(PoisonError::into_inner);
         let make = || self.texts.statement(name, parts);
-        let key = (name, SmallVec::from_slice(parts));
+        let key = (name, SmallVec::from(parts));
         variant.entry(key).or_insert_with(make).clone()
     }
 

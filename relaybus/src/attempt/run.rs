@@ -8,7 +8,7 @@ use std::pin::pin;
 use std::time::Duration;
 
 use futures_util::FutureExt;
-use smallvec::{SmallVec, smallvec};
+use smallvec::SmallVec;
 use tracing::Instrument;
 
 use super::blame::{Effect, effect};
@@ -40,7 +40,7 @@ const LEFT_TO_ANOTHER: &str = "all recent calls of the handler have failed on th
 )]
 pub(crate) enum Tried {
     /// The attempts of the first deliveries have ended, one for each ending. The others have not had one.
-    Ended(SmallVec<[Ending; 1]>),
+    Ended(SmallVec<Ending, 1>),
     /// No attempt has ended. The slot must try again with only this many deliveries.
     Shorten(usize),
 }
@@ -51,13 +51,13 @@ impl Runner<'_> {
         // A failing batch is split until its first delivery runs alone, so only that one can lose an attempt.
         if let Some(mut failure) = self.left_to_healthy_worker(&members[0].claimed) {
             failure.stored_error = Box::pin(self.stored_error(&members[0].claimed)).await;
-            return Tried::Ended(smallvec![Ending::Failed(failure)]);
+            return Tried::Ended(SmallVec::from([Ending::Failed(failure)]));
         }
         let deliveries: Cow<'_, [Claimed]> = match self.admit(&members[..count]) {
             Ok(deliveries) => deliveries,
             Err(error) => {
                 let failure: Failure = Box::pin(self.rejection(&members[0].claimed, error)).await;
-                return Tried::Ended(smallvec![Ending::Failed(Box::new(failure))]);
+                return Tried::Ended(SmallVec::from([Ending::Failed(Box::new(failure))]));
             }
         };
         let batching = self.spec.batch.as_ref().filter(|_| deliveries.len() > 1);
@@ -65,7 +65,7 @@ impl Runner<'_> {
             None => None,
             Some(batching) => tokio::select! {
                 biased;
-                () = self.cancel.token.cancelled() => return Tried::Ended(smallvec![Ending::Stopped]),
+                () = self.cancel.token.cancelled() => return Tried::Ended(SmallVec::from([Ending::Stopped])),
                 guard = batching.wait_if_serial(self.engine.clock.monotonic()) => guard,
             },
         };
@@ -230,8 +230,7 @@ impl Runner<'_> {
             send::report(self, claimed, progress.sent_at, error_of(index));
             reports::finished(engine, spec, claimed, started, error_of(index));
         }
-        let mut endings: SmallVec<[Ending; 1]> =
-            (0..confirmed).map(|_| Ending::Succeeded).collect();
+        let mut endings: SmallVec<Ending, 1> = (0..confirmed).map(|_| Ending::Succeeded).collect();
         let event_type = &deliveries[0].event.event_type;
         let is_undecodable = !spec.kind.is_route()
             && matches!(&ending, Ending::Failed(Error::EventValidation { event_type: own, .. }) if own == event_type);

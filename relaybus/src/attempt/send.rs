@@ -45,8 +45,8 @@ pub(super) async fn send(
     let events = deliveries
         .iter()
         .map(|one| outgoing(runner, route, &one.event, &mut progress.spans));
-    let events: SmallVec<[Cow<'_, Envelope>; 1]> = events.collect();
-    let events: SmallVec<[&Envelope; 1]> = events.iter().map(Cow::as_ref).collect();
+    let events: SmallVec<Cow<'_, Envelope>, 1> = events.collect();
+    let events: SmallVec<&Envelope, 1> = events.iter().map(Cow::as_ref).collect();
     let request = SendRequest::new(&route.destination, &events, &progress.sent);
     let (clock, span) = (
         engine.clock.as_ref(),

@@ -21,7 +21,7 @@ pub(super) struct Work {
     pub(super) spec: Arc<HandlerSpec>,
     /// The handler's index in the dispatcher.
     pub(super) handler: usize,
-    pub(super) members: SmallVec<[Member; 1]>,
+    pub(super) members: SmallVec<Member, 1>,
     pub(super) cancel: Cancel,
     /// Whether it was claimed ahead, and so counts as only a part of a slot.
     pub(super) is_ahead: bool,

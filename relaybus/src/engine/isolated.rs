@@ -28,7 +28,7 @@ tokio::task_local! {
 /// The mark of a transaction at an isolation level.
 pub(crate) struct Isolated {
     level: IsolationLevel,
-    addresses: SmallVec<[usize; 4]>,
+    addresses: SmallVec<usize, 4>,
     held: Mutex<Vec<Announcement>>,
     /// The transaction around this one, which is another.
     outer: Option<Arc<Self>>,

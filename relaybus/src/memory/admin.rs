@@ -68,7 +68,7 @@ impl State {
         query: &DeliveryQuery,
         position: i64,
         row: &'a EventRow,
-    ) -> SmallVec<[&'a Delivery; 4]> {
+    ) -> SmallVec<&'a Delivery, 4> {
         let event = &row.event;
         let is_other_event = query
             .event_type
@@ -95,7 +95,7 @@ impl State {
                     .as_ref()
                     .is_none_or(|at| (at.position, &at.handler) < (position, handler(delivery)))
         };
-        let mut found: SmallVec<[&Delivery; 4]> = row.deliveries.iter().filter(is_wanted).collect();
+        let mut found: SmallVec<&Delivery, 4> = row.deliveries.iter().filter(is_wanted).collect();
         found.sort_unstable_by_key(|delivery| handler(delivery));
         found
     }
@@ -190,7 +190,7 @@ impl State {
 /// What of an event is to be purged: the deliveries in these queues, and the event itself.
 struct Doomed {
     position: i64,
-    queues: SmallVec<[usize; 2]>,
+    queues: SmallVec<usize, 2>,
     event: bool,
 }
 
@@ -200,7 +200,7 @@ impl Doomed {
             .deliveries
             .iter()
             .filter(|delivery| is_past(delivery, request));
-        let queues: SmallVec<[usize; 2]> = past.map(|delivery| delivery.queue).collect();
+        let queues: SmallVec<usize, 2> = past.map(|delivery| delivery.queue).collect();
         let last_use = row.completed_at.unwrap_or(row.stored_at);
         let event = queues.len() == row.deliveries.len()
             && request

@@ -139,8 +139,8 @@ impl State {
         session: i64,
         request: &ClaimRequest<'_>,
         now: Timestamp,
-    ) -> SmallVec<[Source; 8]> {
-        let mut sources: SmallVec<[Source; 8]> = SmallVec::new();
+    ) -> SmallVec<Source, 8> {
+        let mut sources: SmallVec<Source, 8> = SmallVec::new();
         let scheduled = self
             .sessions
             .get(&session)
@@ -182,7 +182,7 @@ impl State {
         } else {
             SmallVec::new()
         };
-        let mut deliveries: SmallVec<[Claimed; 1]> = SmallVec::with_capacity(1 + followers.len());
+        let mut deliveries: SmallVec<Claimed, 1> = SmallVec::with_capacity(1 + followers.len());
         for position in std::iter::once(head.position).chain(followers) {
             if *bytes == 0 {
                 break;
@@ -196,7 +196,7 @@ impl State {
         Run { deliveries }
     }
 
-    fn followers(&self, head: Place, most: usize, now: Timestamp) -> SmallVec<[i64; 8]> {
+    fn followers(&self, head: Place, most: usize, now: Timestamp) -> SmallVec<i64, 8> {
         let may_join = |place| {
             self.delivery(place)
                 .is_some_and(|(_, delivery)| delivery.claims == 0 || delivery.rejoins)

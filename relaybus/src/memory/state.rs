@@ -79,8 +79,8 @@ pub(super) struct EventRow {
     /// The last completion of one of its deliveries.
     pub(super) completed_at: Option<Timestamp>,
     /// The queues of every handler the event ever had a delivery for. It outlives the deliveries.
-    pub(super) handlers: SmallVec<[usize; 2]>,
-    pub(super) deliveries: SmallVec<[Delivery; 1]>,
+    pub(super) handlers: SmallVec<usize, 2>,
+    pub(super) deliveries: SmallVec<Delivery, 1>,
 }
 
 impl EventRow {
@@ -120,7 +120,7 @@ pub(super) struct Chain {
     /// The pending ones by position, with when they are due.
     pub(super) pending: BTreeMap<i64, Timestamp>,
     /// The ones that a session holds, in their order.
-    pub(super) run: SmallVec<[i64; 4]>,
+    pub(super) run: SmallVec<i64, 4>,
     /// The positions of the dead letters that block the deliveries after them.
     pub(super) parked: BTreeSet<i64>,
     /// The entry of the due queue that stands for this key.
@@ -175,7 +175,7 @@ impl Queue {
     }
 
     /// The positions behind `position` in the run that holds it.
-    pub(super) fn behind(&self, key: &OrderingKey, position: i64) -> SmallVec<[i64; 8]> {
+    pub(super) fn behind(&self, key: &OrderingKey, position: i64) -> SmallVec<i64, 8> {
         let run = self.keys.get(key).map_or(&[][..], |chain| &chain.run);
         run.iter()
             .copied()

@@ -59,7 +59,7 @@ pub struct MemoryTransaction {
 /// The index of the first event that is staged under an id, and the handlers of all of them.
 struct StagedId {
     first: usize,
-    handlers: SmallVec<[Arc<[HandlerId]>; 1]>,
+    handlers: SmallVec<Arc<[HandlerId]>, 1>,
 }
 
 impl fmt::Debug for MemoryTransaction {

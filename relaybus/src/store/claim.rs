@@ -276,7 +276,7 @@ impl Turn {
 #[derive(Clone, Debug)]
 pub struct Run {
     /// The claimed deliveries, in the order in which they must be handled. The list is never empty.
-    pub deliveries: SmallVec<[Claimed; 1]>,
+    pub deliveries: SmallVec<Claimed, 1>,
 }
 
 impl Run {
@@ -284,7 +284,7 @@ impl Run {
     #[must_use]
     pub fn single(claimed: Claimed) -> Self {
         Self {
-            deliveries: SmallVec::from_buf([claimed]),
+            deliveries: SmallVec::from([claimed]),
         }
     }
 }

@@ -20,7 +20,7 @@ use smallvec::SmallVec;
 pub struct Database(Arc<str>);
 
 tokio::task_local! {
-    static INSIDE: SmallVec<[Database; 2]>;
+    static INSIDE: SmallVec<Database, 2>;
 }
 
 impl Database {

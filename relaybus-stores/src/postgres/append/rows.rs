@@ -39,7 +39,7 @@ const SMALL_BYTES: usize = 4_096;
 pub(crate) const MAX_DELAY: Duration = Duration::from_secs(250_000 * 365 * 86_400);
 
 /// The numbers that stand for an event's handlers in the tables, in the handlers' order and without duplicates.
-pub(crate) type Numbers = SmallVec<[i16; 4]>;
+pub(crate) type Numbers = SmallVec<i16, 4>;
 
 /// An event's identifiers as the tables store them: its id, its alias (the id to use if its own belongs to a different
 /// event), and the small integers that stand for its handlers.
@@ -408,7 +408,7 @@ fn position(at: usize) -> i32 {
 /// The result of an append that inserted every event of the batch.
 pub(crate) fn all_stored(batch: &AppendBatch) -> Appended {
     let outcomes = batch.events.iter().map(|event| {
-        let mut names: SmallVec<[&HandlerId; 4]> = SmallVec::new();
+        let mut names: SmallVec<&HandlerId, 4> = SmallVec::new();
         for name in event.handlers.iter() {
             if !names.contains(&name) {
                 names.push(name);

@@ -13,7 +13,7 @@ use crate::statements::BoundNames;
 /// The parameter values of one statement, in bind order. A single value needs no heap allocation.
 #[derive(Debug, Default)]
 pub(crate) struct Values<'v> {
-    pub(super) all: SmallVec<[PgValue<'v>; 1]>,
+    pub(super) all: SmallVec<PgValue<'v>, 1>,
     pub(super) names: BoundNames,
 }
 

@@ -154,7 +154,7 @@ fn buried() -> Verdict {
 }
 
 /// The pending deliveries and the claimed deliveries of one ordering key.
-type KeyParts = (BTreeMap<i64, Timestamp>, SmallVec<[i64; 4]>);
+type KeyParts = (BTreeMap<i64, Timestamp>, SmallVec<i64, 4>);
 
 /// One handler's expected indexes, derived from the stored events.
 #[derive(Default)]
