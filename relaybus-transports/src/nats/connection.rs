@@ -1,7 +1,6 @@
 //! The connection to NATS, and requests on it. Once it has connected, the client reconnects by itself.
 
 use std::future::ready;
-use std::panic::AssertUnwindSafe;
 use std::sync::{Arc, Mutex, Once};
 use std::time::Duration;
 
@@ -10,7 +9,6 @@ use async_nats::{
     AuthError, Client, ConnectError, ConnectErrorKind, ConnectOptions, Event, HeaderMap, Request,
     RequestErrorKind,
 };
-use futures_util::FutureExt;
 use relaybus::__private::Escaped;
 use relaybus::{Error, Result};
 use tokio::sync::{Notify, broadcast};
@@ -21,6 +19,7 @@ use super::error::{closed, unavailable, unencodable};
 use super::options::NatsOptions;
 use super::servers::Servers;
 use super::stream_checks::NextChecks;
+use super::tls;
 use crate::shared::background::{lock, sleep, spawn, within};
 use crate::shared::backoff::Backoff;
 use crate::shared::wire::Wire;
@@ -97,12 +96,9 @@ impl Connection {
         if lock(&self.client).is_some() {
             return Ok(());
         }
-        // rustls panics if the application compiles two crypto providers and installs neither.
-        let connecting = self.client_options().connect(&self.servers.addresses[..]);
-        let connecting = AssertUnwindSafe(connecting).catch_unwind();
+        let connecting = self.client_options()?.connect(&self.servers.addresses[..]);
         let client = (self.closing.run_until_cancelled(connecting).await)
             .ok_or_else(closed)?
-            .map_err(|_| Error::configuration("the NATS client panicked while connecting: if the panic names rustls, call `CryptoProvider::install_default` at startup"))?
             .map_err(|error| self.cannot_connect(&error))?;
         warn_if_old(&client.server_info().version);
         let mut slot = lock(&self.client);
@@ -113,11 +109,11 @@ impl Connection {
         Ok(())
     }
 
-    fn client_options(self: &Arc<Self>) -> ConnectOptions {
+    fn client_options(self: &Arc<Self>) -> Result<ConnectOptions> {
         let (credentials, connection) = (self.credentials.clone(), Arc::downgrade(self));
         let answer =
             move |nonce: Vec<u8>| ready(credentials.answer(&nonce).map_err(AuthError::new));
-        let mut options = ConnectOptions::with_auth_callback(answer)
+        let client = ConnectOptions::with_auth_callback(answer)
             .name(self.options.group.as_deref().unwrap_or("relaybus"))
             .ping_interval(PING_INTERVAL)
             .connection_timeout(REQUEST_TIMEOUT)
@@ -128,15 +124,7 @@ impl Connection {
                 }
                 ready(())
             });
-        if let Some(file) = self.options.ca_file.clone() {
-            options = options.add_root_certificates(file).require_tls(true);
-        }
-        if let Some((certificate, key)) = self.options.identity.clone() {
-            options = options
-                .add_client_certificate(certificate, key)
-                .require_tls(true);
-        }
-        options
+        tls::configure(client, &self.options, &self.servers.addresses)
     }
 
     fn note(&self, event: Event) {

@@ -78,6 +78,7 @@ mod settle;
 mod stream;
 mod stream_checks;
 mod subject;
+mod tls;
 mod transport;
 mod turns;
 
