@@ -11,11 +11,12 @@
 //! | 2, 3 | 0.2.0 | liveness locks, pauses, the audit log, reports |
 //! | 4 | 0.3.0 | the revision itself; each session records the revision of its code; durable subscriptions; parked keys |
 //! | 5 | 0.4.0 | PostgreSQL: indexes on the age of events, the expiry of sessions and returned deliveries |
+//! | 6 | 0.13.0 | the details of subscriptions, such as marks; PostgreSQL: the transaction id of each event |
 
 use relaybus::{Error, Result};
 
 /// The schema revision that this release of the code implements.
-pub(crate) const REVISION: i64 = 5;
+pub(crate) const REVISION: i64 = 6;
 /// The *minimum reader* that `setup` stores: the oldest revision of the code that may start on the store.
 pub(crate) const MINIMUM_READER: i64 = 5;
 /// The revision of release 0.2.0. A store with a lower `version` has no valid `revision`.

@@ -11,7 +11,7 @@ use crate::headers::Headers;
 pub const DEFAULT_SOURCE: &str = "relaybus";
 /// The default source of the SQL function `relaybus_publish`.
 pub(crate) const SQL_SOURCE: &str = "sql";
-/// Marks a received event that was stored without a delivery, so that no route adopts it.
+/// Marks a received event in the store, so that no catch-up or backfill gives it to a route. Handlers do not see it.
 pub(crate) const RECEIVED_HEADER: &str = "relaybus-received";
 
 /// The JSON text of a payload, byte for byte as its producer serialized it. Cloning is cheap.

@@ -122,6 +122,14 @@ impl Headers {
         Self::new(own.chain(more.into_iter().map(|(n, v)| (n.into(), v.into()))))
     }
 
+    /// Returns the other headers if the JSON text ends with `member`.
+    pub(crate) fn without_last(&self, member: &str) -> Option<Self> {
+        match self.as_json().strip_suffix('}')?.strip_suffix(member)? {
+            "{" => Some(Self(None)),
+            others => Some(Self::stored(format!("{}}}", others.strip_suffix(',')?))),
+        }
+    }
+
     fn pairs(&self) -> &[(String, String)] {
         let Some(inner) = &self.0 else { return &[] };
         inner.parsed.get_or_init(|| read_object(&inner.text))

@@ -74,7 +74,10 @@ pub(super) async fn run(
         ActionCommand::Backfill(deed) => {
             let (handler, now) = (deed.on.handler, admin.now().await?);
             let since = deed.on.since.map(|since| since.start(now)).transpose()?;
-            let action = Action::Backfill { handler, since };
+            let action = match deed.on.none {
+                true => Action::SkipBackfill { handler },
+                false => Action::Backfill { handler, since },
+            };
             (action, deed.consent, deed.reason)
         }
         ActionCommand::EndSession(deed) => {

@@ -401,6 +401,9 @@ pub(crate) struct Backfill {
     /// `2026-01-01 14:00`.
     #[arg(long, value_parser = Moment::parse)]
     pub(super) since: Option<Moment>,
+    /// Deliver nothing: answer that the handler does not need the events that were waiting when it subscribed.
+    #[arg(long, conflicts_with = "since")]
+    pub(super) none: bool,
 }
 
 #[derive(Args)]

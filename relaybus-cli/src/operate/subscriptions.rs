@@ -112,15 +112,10 @@ pub(super) fn table(views: &[SubscriptionView], tables: Tables) -> Text {
     ];
     let rows = views.iter().map(|view| {
         let subscription: &Subscription = &view.subscription;
-        let state: &str = if subscription.is_ready {
-            "ready"
-        } else {
-            "registering"
-        };
         [
             subscription.handler.to_string(),
             subscription.event_type.to_string(),
-            state.to_owned(),
+            subscription.state().to_owned(),
             view.workers.len().to_string(),
             time(subscription.seen_at, tables.now),
         ]

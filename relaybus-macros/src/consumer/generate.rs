@@ -116,12 +116,17 @@ pub(crate) fn implementation(handler: &HandlerType<'_>) -> TokenStream {
         ..
     } = handler;
     let name = hidden(function);
-    let id = id(handler);
-    let derived = handler.settings.id.is_none().then(|| {
-        quote!(
-            const HAS_DERIVED_ID: __relaybus::bool = true;
-        )
-    });
+    let path = path(handler);
+    let (id, explicit) = match &settings.id {
+        Some(id) => (
+            id.into_token_stream(),
+            quote! {
+                const EXPLICIT_ID_OF: __relaybus::core::option::Option<&'static __relaybus::str> =
+                    __relaybus::core::option::Option::Some(#path);
+            },
+        ),
+        None => (path, TokenStream::new()),
+    };
     let needs = needs(handler);
     let batches = constants(handler, &quote!(IS_BATCH));
     let transactional = settings.transactional;
@@ -138,7 +143,7 @@ pub(crate) fn implementation(handler: &HandlerType<'_>) -> TokenStream {
         impl __relaybus::Consumer for #name {
             type Event = #event;
             const ID: &'static __relaybus::str = #id;
-            #derived
+            #explicit
             const NEEDS: &'static [__relaybus::Needs] = &[#needs];
             const BATCHES: &'static [__relaybus::bool] = &[#batches];
             const TRANSACTIONAL: __relaybus::bool = #transactional;
@@ -154,11 +159,8 @@ pub(crate) fn implementation(handler: &HandlerType<'_>) -> TokenStream {
     }
 }
 
-/// Generates the handler id: the `id` argument, or by default the function's path.
-fn id(handler: &HandlerType<'_>) -> TokenStream {
-    if let Some(id) = &handler.settings.id {
-        return id.into_token_stream();
-    }
+/// Generates the function's path, which is the default id.
+fn path(handler: &HandlerType<'_>) -> TokenStream {
     let mut path = String::from("::");
     if let Some(this) = handler.this {
         path.extend(

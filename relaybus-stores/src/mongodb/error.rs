@@ -40,6 +40,7 @@ pub(super) const UNAUTHORIZED: i32 = 13;
 pub(super) const NO_COLLECTION: i32 = 26;
 pub(super) const MAX_TIME_EXPIRED: i32 = 50;
 const WRITE_CONCERN_FAILED: i32 = 64;
+pub(super) const HISTORY_LOST: i32 = 286;
 pub(super) const DUPLICATE: i32 = 11_000;
 
 /// The server error codes that count as a transaction conflict: `LockTimeout`, `WriteConflict`, `SnapshotTooOld`,

@@ -333,7 +333,15 @@ impl MongoStore {
             publisher.clone(),
             sessions.clone(),
         ));
-        let parts = Parts::new(lifecycle, outbox, retention, operator.clone(), operator).shared();
+        let parts = Parts::new(
+            lifecycle,
+            outbox,
+            retention,
+            operator.clone(),
+            operator.clone(),
+            operator,
+        )
+        .shared();
         Ok(Self {
             db,
             schema,

@@ -461,7 +461,15 @@ impl PostgresStore {
             sessions.clone(),
             lifecycle.clone(),
         ));
-        let parts = Parts::new(lifecycle, outbox, retention, operator.clone(), operator).shared();
+        let parts = Parts::new(
+            lifecycle,
+            outbox,
+            retention,
+            operator.clone(),
+            operator.clone(),
+            operator,
+        )
+        .shared();
         Ok(Self {
             db,
             transactions,

@@ -288,6 +288,8 @@ statements! {
         records;
         put_reports;
         replace_reports = put_reports + replace;
+        put_state = put_reports + durable;
+        replace_state = put_reports + durable + replace;
         read_reports;
         report_time;
         delete_reports;
@@ -321,14 +323,12 @@ statements! {
         clock_for_client;
         snapshot_has_subscriptions;
         subscriptions_for_client;
-        add_subscriptions;
-        confirm_subscriptions;
+        lock_subscriptions;
+        put_subscriptions;
+        renew_subscriptions;
         remove_subscriptions;
         open_transactions;
-        oldest_transaction;
         scan_events;
-        scan_events_since;
-        recent_events;
         discard_pending;
         put_timer;
         take_timers;

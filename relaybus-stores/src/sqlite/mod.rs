@@ -375,6 +375,7 @@ impl SqliteStore {
             retention,
             operator.clone(),
             operator.clone(),
+            operator.clone(),
         )
         .shared();
         Ok(Self {

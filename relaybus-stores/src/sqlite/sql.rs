@@ -144,12 +144,10 @@ statements! {
         subscriptions_version;
         advance_version;
         all_subscriptions;
-        add_subscriptions;
-        confirm_subscriptions;
+        put_subscriptions;
+        renew_subscriptions;
         remove_subscriptions;
         scan_events;
-        scan_events_backwards;
-        recent_events;
     }
 }
 

@@ -159,6 +159,7 @@ pub(super) fn plan_options(request: &AuthorizedRequest, action: &Action) -> Mark
                 input type="hidden" name="backfill" value=(handler);
                 (since_field(*since))
                 button.btn { "Update the plan" }
+                (plan_link(request, &Action::SkipBackfill { handler: handler.clone() }, "", "Skip the past events…"))
             }
         },
         Action::Unsubscribe {
@@ -182,11 +183,11 @@ pub(super) fn plan_options(request: &AuthorizedRequest, action: &Action) -> Mark
 }
 
 fn readiness(subscription: &Subscription) -> Markup {
-    if subscription.is_ready {
-        state(Mood::Well, "ready")
-    } else {
-        state(Mood::Waiting, "registering")
-    }
+    let mood: Mood = match subscription.is_ready {
+        true => Mood::Well,
+        false => Mood::Waiting,
+    };
+    state(mood, subscription.state())
 }
 
 fn workers(view: &SubscriptionView) -> Markup {

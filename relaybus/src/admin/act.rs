@@ -149,7 +149,7 @@ impl Admin {
         }
     }
 
-    pub(super) async fn step(
+    pub(crate) async fn step(
         &self,
         progress: &Progress,
         steps_before: u32,
@@ -205,6 +205,7 @@ impl Admin {
             Action::HandOver { from, to } => self.next_hand_over(progress, from, to).await?,
             Action::EndSession { session } => Change::EndSession(session),
             Action::Purge { completed, dead } => {
+                self.catch_up(|_| true).await?;
                 Change::Purge(purge_request(progress.planned_at, completed, dead))
             }
             Action::Unsubscribe {
@@ -235,6 +236,9 @@ impl Admin {
             Action::ClearRetention { setting } => {
                 self.clear_retention(&setting).await.map(|()| NOTHING)?
             }
+            Action::SkipBackfill { handler } => {
+                self.forget_left(&handler).await.map(|()| NOTHING)?
+            }
             Action::EraseKey { key } => return self.next_erase_change(progress, &key).await,
             Action::Backfill { handler, since } => {
                 return self.next_backfill_change(progress, &handler, since).await;
@@ -250,6 +254,7 @@ impl Admin {
         to: HandlerId,
     ) -> Result<Change> {
         if progress.stage == Stage::Unsubscribing {
+            self.catch_up(|one| one.handler == from).await?;
             self.remove_subscriptions(&from, None).await?;
             progress.stage = Stage::None;
         } else if let removed @ 1.. = self.subscriptions_of(&from, None).await?.len() {
@@ -282,7 +287,7 @@ fn purge_request(
 }
 
 impl Progress {
-    pub(super) fn new(plan: Plan, actor: &str, reason: &str, now: Timestamp) -> Self {
+    pub(crate) fn new(plan: Plan, actor: &str, reason: &str, now: Timestamp) -> Self {
         Self {
             plan: plan.id,
             planned_at: plan.at.min(now),

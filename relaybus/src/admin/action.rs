@@ -107,14 +107,20 @@ pub enum Action {
     /// is a pause of the whole handler, if the end of the backfill would undo it. Single keys can be paused at any
     /// time. An operator's earlier pause and the handler's rate limits remain.
     ///
-    /// A delayed event keeps its due time. Those that are overdue follow their key's other past events, in the order of
-    /// publishing. The plan of a route's backfill lists the sources that it takes, and is rejected if there are none.
+    /// A delayed event keeps its due time. Those that are overdue follow their key's other past events, in due order. The
+    /// plan of a route's backfill lists the sources that it takes.
     #[doc(alias = "catch up")]
     Backfill {
-        /// The handler. It must have a durable subscription. A route gets only the events of sources that it is known to send.
+        /// The handler. It must have a durable subscription. A route gets no received event.
         handler: HandlerId,
         /// If set, only events that were stored at or after this time are delivered.
         since: Option<Timestamp>,
+    },
+    /// Answers that a handler needs none of the events that were waiting when it subscribed. A handler that was held for
+    /// this answer then runs. The events stay stored, so a later backfill can still deliver them.
+    SkipBackfill {
+        /// The handler or route.
+        handler: HandlerId,
     },
     /// Makes scheduled retries due immediately. Delayed deliveries that have never failed are left alone.
     #[non_exhaustive]
@@ -208,7 +214,9 @@ impl Action {
             }
             Self::Pause(target) | Self::Resume(target) => vec![&target.handler],
             Self::HandOver { from, to } => vec![from, to],
-            Self::Unsubscribe { handler, .. } | Self::Backfill { handler, .. } => vec![handler],
+            Self::Unsubscribe { handler, .. }
+            | Self::Backfill { handler, .. }
+            | Self::SkipBackfill { handler } => vec![handler],
             Self::EndSession { .. }
             | Self::Purge { .. }
             | Self::CancelTimer { .. }
@@ -253,6 +261,7 @@ impl Action {
             Self::Purge { .. } => "Purge",
             Self::Unsubscribe { .. } => "Unsubscribe",
             Self::Backfill { .. } => "Backfill",
+            Self::SkipBackfill { .. } => "Skip past events",
             Self::CancelTimer { .. } => "Cancel timer",
             Self::ClearRetention { .. } => "Clear retention",
             Self::EraseKey { .. } => "Erase",
@@ -305,6 +314,9 @@ impl Action {
                 .option("type", event_type.as_ref())
                 .flag("discard", *discard),
             Self::Backfill { handler, since } => command.argument(handler).option("since", *since),
+            Self::SkipBackfill { handler } => Command::new("backfill")
+                .argument(handler)
+                .flag("none", true),
             Self::EraseKey { key } if key.as_str().starts_with('-') => {
                 Command::new("erase --").argument(key)
             }

@@ -20,8 +20,8 @@ const AT_ONCE: usize = 4;
 /// for an example. Cloning is cheap.
 #[derive(Clone)]
 pub struct Admin {
-    pub(super) store: AnyStore,
-    pub(super) clock: Arc<dyn Clock>,
+    pub(crate) store: AnyStore,
+    pub(crate) clock: Arc<dyn Clock>,
     pub(super) level: Level,
     pub(super) redaction: Redaction,
     pub(super) counting: Counting,
@@ -137,11 +137,11 @@ impl Admin {
         Ok(told.unwrap_or_else(|| self.clock.now()))
     }
 
-    pub(super) fn store(&self) -> &dyn AdminStore {
+    pub(crate) fn store(&self) -> &dyn AdminStore {
         self.store.admin()
     }
 
-    pub(super) fn subscription_store(&self) -> &dyn SubscriptionStore {
+    pub(crate) fn subscription_store(&self) -> &dyn SubscriptionStore {
         self.store.subscriptions()
     }
 }

@@ -34,8 +34,6 @@
 mod access;
 mod act;
 mod action;
-pub(crate) mod adoption;
-mod backfill;
 mod behind;
 mod deliveries;
 mod erase;
@@ -50,16 +48,16 @@ mod handlers;
 mod key_scan;
 mod keys;
 mod names;
-mod next_change;
+pub(crate) mod next_change;
 pub(crate) mod overview;
 mod plan;
 mod problems;
-mod records;
+pub(crate) mod records;
 mod recurring;
 mod refusals;
 mod retention;
 mod retries;
-mod selection;
+pub(crate) mod selection;
 mod subscriptions;
 mod timeline;
 mod timers;
@@ -93,8 +91,8 @@ pub use workers::{Worker, WorkerState};
 pub use crate::handler_id::HandlerId;
 pub use crate::redaction::HIDDEN;
 pub use crate::reports::{
-    Figure, HandlerPolicy, HandlerReport, Histogram, LongRun, MissedEvents, RecurringSchedule,
-    VersionMark, WorkerReport,
+    Figure, HandlerPolicy, HandlerReport, Histogram, LongRun, RecurringSchedule, VersionMark,
+    WorkerReport,
 };
 pub use crate::store::operate::{
     Count, Delivery, ErrorId, Failure, Page, Pause, PauseTarget, Queue, Session,

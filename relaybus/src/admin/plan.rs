@@ -57,7 +57,7 @@ impl Plan {
         to_type(self.deletes)
     }
 
-    pub(super) fn new(id: String, at: Timestamp, action: Action) -> Self {
+    pub(crate) fn new(id: String, at: Timestamp, action: Action) -> Self {
         Self {
             id,
             at,
@@ -167,6 +167,7 @@ impl Admin {
             }
             Action::EraseKey { key } => self.plan_erase(&mut plan, key).await?,
             Action::CancelTimer { name } => self.plan_cancel_timer(&mut plan, name)?,
+            Action::SkipBackfill { handler } => self.plan_skip_backfill(&mut plan, handler).await?,
             Action::Backfill { handler, since } => {
                 self.plan_backfill(&mut plan, handler, *since).await?
             }

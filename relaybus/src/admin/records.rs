@@ -4,7 +4,6 @@ use serde::{Deserialize, Serialize};
 
 use super::access::Level;
 use super::action::{Action, to_type};
-use super::adoption::Adoption;
 use super::erase::Erasure;
 use super::handle::Admin;
 use super::words::{counted, number, time};
@@ -128,55 +127,55 @@ impl std::fmt::Display for Trial {
 /// or payloads, because its readers may have a lower access level than its writer. A message filter is hidden from them.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-pub(super) struct Progress {
-    pub(super) plan: String,
-    pub(super) planned_at: Timestamp,
-    pub(super) action: Action,
+pub(crate) struct Progress {
+    pub(crate) plan: String,
+    pub(crate) planned_at: Timestamp,
+    pub(crate) action: Action,
     /// The count from the plan.
-    pub(super) planned: u64,
+    pub(crate) planned: u64,
     #[serde(default)]
-    pub(super) deletes: u64,
+    pub(crate) deletes: u64,
     /// Why the action was stopped before it was complete.
     #[serde(default)]
-    pub(super) stopped: Option<String>,
-    pub(super) actor: String,
-    pub(super) continued_by: Option<String>,
-    pub(super) reason: String,
-    pub(super) at: Timestamp,
-    pub(super) updated_at: Timestamp,
+    pub(crate) stopped: Option<String>,
+    pub(crate) actor: String,
+    pub(crate) continued_by: Option<String>,
+    pub(crate) reason: String,
+    pub(crate) at: Timestamp,
+    pub(crate) updated_at: Timestamp,
     /// The cursor at which the next step starts.
-    pub(super) place: Option<String>,
-    pub(super) selected: u64,
-    pub(super) last_due_at: Option<Timestamp>,
-    pub(super) tried: Vec<DeliveryId>,
+    pub(crate) place: Option<String>,
+    pub(crate) selected: u64,
+    pub(crate) last_due_at: Option<Timestamp>,
+    pub(crate) tried: Vec<DeliveryId>,
     /// The hashes of the event ids that a discard has selected. A large discard keeps none.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub(super) discarded: Vec<u32>,
+    pub(crate) discarded: Vec<u32>,
     #[serde(default)]
-    pub(super) stage: Stage,
+    pub(crate) stage: Stage,
     /// The event types that a backfill delivers.
     #[serde(default)]
-    pub(super) types: Vec<EventType>,
+    pub(crate) types: Vec<EventType>,
     /// When the oldest event of those types that a backfill has found was stored.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(super) oldest_at: Option<Timestamp>,
+    pub(crate) oldest_at: Option<Timestamp>,
     /// The sources whose events the backfill of a route delivers.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub(super) sources: Vec<String>,
+    pub(crate) sources: Vec<String>,
     /// Whether a backfill has created its handler's pause, and so must remove it.
     #[serde(default)]
-    pub(super) owns_pause: bool,
+    pub(crate) owns_pause: bool,
     /// How many of the changed rows were a backfill's pause rather than deliveries.
     #[serde(default)]
-    pub(super) uncounted: u64,
+    pub(crate) uncounted: u64,
     #[serde(default, skip_serializing_if = "is_zero")]
-    pub(super) skipped: u64,
+    pub(crate) skipped: u64,
     /// The number of changed rows when an unsubscribe action began its current pass over the pending deliveries.
     #[serde(default)]
-    pub(super) pass_began_at: Option<u64>,
-    /// The events that a backfill takes, if a subscription began it by itself.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(super) adoption: Option<Adoption>,
+    pub(crate) pass_began_at: Option<u64>,
+    /// Set if release 0.12.0 began this backfill for a new subscription. Its cursor belongs to another kind of scan.
+    #[serde(default, skip_serializing)]
+    pub(crate) adoption: Option<serde::de::IgnoredAny>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) erasure: Option<Erasure>,
 }
@@ -184,7 +183,7 @@ pub(super) struct Progress {
 /// How far an action with several stages has come.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-pub(super) enum Stage {
+pub(crate) enum Stage {
     /// Before the first stage or after the last one.
     #[default]
     None,
@@ -199,13 +198,14 @@ pub(super) enum Stage {
 }
 
 impl Progress {
-    pub(super) fn of(record: &Record) -> Result<Self> {
+    pub(crate) fn of(record: &Record) -> Result<Self> {
         let mut progress: Self = serde_json::from_str(&record.body).map_err(|_| {
             Error::configuration(format!(
                 "action `{}` cannot be read: use the version of relaybus that started it",
                 record.number
             ))
         })?;
+        progress.place.take_if(|_| progress.adoption.is_some());
         if progress.stage == Stage::Paused {
             // Only the store knows whether the handler was already paused.
             (progress.owns_pause, progress.uncounted) = (record.count > 0, record.count);
@@ -229,7 +229,7 @@ impl Progress {
         };
         let count: u64 = match self.action {
             Action::CancelTimer { .. } => self.selected,
-            Action::ClearRetention { .. } => self.planned,
+            Action::ClearRetention { .. } | Action::SkipBackfill { .. } => self.planned,
             Action::EraseKey { .. } => {
                 record.count + self.erasure.as_ref().map_or(0, Erasure::changed)
             }
@@ -286,6 +286,7 @@ impl Progress {
                 .clone()
                 .unwrap_or_default()
                 .outcome(record.count, record.is_finished),
+            Action::SkipBackfill { .. } => "The past events are skipped".to_owned(),
             Action::ClearRetention { .. } => "The record is cleared".to_owned(),
             _ if record.count == 0 => "Nothing changed".to_owned(),
             Action::Requeue { .. } => format!("{count} requeued"),

@@ -19,7 +19,8 @@ impl Admin {
     }
 
     pub(super) async fn recurring_at(&self, now: Timestamp) -> Result<Vec<RecurringSchedule>> {
-        let mut schedules: Vec<RecurringSchedule> = RecurringSchedule::all(self.store()).await?;
+        let mut schedules: Vec<RecurringSchedule> =
+            RecurringSchedule::all(self.store.state()).await?;
         schedules.retain(|schedule| !schedule.is_hidden(now));
         schedules.sort_by(|a, b| a.name.cmp(&b.name));
         Ok(schedules)

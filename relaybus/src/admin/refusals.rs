@@ -76,7 +76,7 @@ impl Admin {
             .any(|worker| worker.runs(handler)))
     }
 
-    pub(super) async fn is_paused(&self, handler: &HandlerId) -> Result<bool> {
+    pub(crate) async fn is_paused(&self, handler: &HandlerId) -> Result<bool> {
         Ok(self
             .pauses()
             .await?

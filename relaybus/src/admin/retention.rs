@@ -8,8 +8,8 @@ use super::words::rough_span;
 use crate::clock::Timestamp;
 use crate::engine::Records;
 use crate::error::{Error, Result};
-use crate::reports::ALWAYS;
-use crate::store::operate::{Count, ReportKind};
+use crate::store::StateKind;
+use crate::store::operate::{Count, Existing};
 
 /// A retention option that a bus has set. See [Retention](crate::docs::production#retention).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
@@ -28,7 +28,7 @@ pub struct RetentionRecord {
 
 impl Admin {
     pub(super) async fn retention_at(&self, now: Timestamp) -> Result<Vec<RetentionRecord>> {
-        let records = Records::read(self.store()).await?;
+        let records = Records::read(self.store.state()).await?;
         let agreed = records.agreed(now);
         let mut shown = Vec::from_iter(records.all.into_iter().map(|record| RetentionRecord {
             setting: record.setting.name(),
@@ -41,7 +41,7 @@ impl Admin {
     }
 
     pub(super) async fn plan_clear_retention(&self, plan: &mut Plan, setting: &str) -> Result {
-        let mut records = Records::read(self.store()).await?;
+        let mut records = Records::read(self.store.state()).await?;
         let mut all = records.all.iter();
         let Some(index) = all.position(|record| record.setting.name() == setting) else {
             return Err(Error::configuration(format!(
@@ -64,7 +64,7 @@ impl Admin {
     }
 
     pub(super) async fn clear_retention(&self, setting: &str) -> Result {
-        let store = self.store();
-        (store.delete_reports(ReportKind::Retention, ALWAYS, Some(setting))).await
+        let store = self.store.state();
+        (store.write_state(StateKind::Retention, setting, None, Existing::Replace)).await
     }
 }

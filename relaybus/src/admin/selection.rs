@@ -10,7 +10,7 @@ use crate::store::DeliveryId;
 use crate::store::operate::{Counting, Delivery, Listing, Page};
 
 /// Rows that one transaction of an action changes.
-pub(super) const BATCH: usize = 500;
+pub(crate) const BATCH: usize = 500;
 
 impl Admin {
     /// The dead letters of all handlers that a purge deletes because they have reached this age.

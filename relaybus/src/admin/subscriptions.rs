@@ -11,9 +11,11 @@ use super::workers::Worker;
 use crate::error::{Error, Result};
 use crate::event::EventType;
 use crate::handler_id::HandlerId;
+use crate::store::DeliveryStatus;
 use crate::store::operate::{Change, Count, Counting, Delivery, Listing, Page};
 use crate::store::subscriptions::Subscription;
-use crate::store::{DeliveryStatus, announce};
+use crate::subscriptions::announce::{TIMEOUT, announce};
+use crate::subscriptions::catch_up::catch_up;
 
 /// What an unsubscribe action applies to.
 #[derive(Clone, Copy)]
@@ -48,7 +50,7 @@ impl Admin {
         Ok(all)
     }
 
-    pub(super) async fn subscriptions_of(
+    pub(crate) async fn subscriptions_of(
         &self,
         handler: &HandlerId,
         event_type: Option<&EventType>,
@@ -58,6 +60,18 @@ impl Admin {
             one.handler == *handler && event_type.is_none_or(|name| one.event_type == *name)
         });
         Ok(all)
+    }
+
+    /// Completes the catch-up if a subscription that `matters` to the caller has a mark.
+    pub(crate) async fn catch_up(&self, matters: impl Fn(&Subscription) -> bool) -> Result {
+        let all: Vec<Subscription> = self.subscription_store().subscriptions().await?;
+        if all
+            .iter()
+            .any(|one| one.details.mark.is_some() && matters(one))
+        {
+            Box::pin(catch_up(&self.store, self.clock.as_ref(), Some(TIMEOUT))).await?;
+        }
+        Ok(())
     }
 
     /// Rejects an unsubscribe action while a live worker takes these events, because it would subscribe again.
@@ -229,7 +243,7 @@ impl Admin {
         let store = self.subscription_store();
         let subscriptions = self.subscriptions_of(handler, event_type).await?;
         store.remove_subscriptions(&subscriptions).await?;
-        announce(store, self.clock.as_ref()).await
+        announce(store, self.clock.as_ref(), TIMEOUT).await
     }
 
     /// Adds to the plan of a hand-over that it also unsubscribes the old handler.

@@ -18,7 +18,7 @@ use crate::store::operate::{
 use crate::store::{DEFAULT_PAGE, is_erased};
 
 impl Admin {
-    pub(super) async fn warn_of_standstill(&self, plan: &mut Plan, handler: &HandlerId) -> Result {
+    pub(crate) async fn warn_of_standstill(&self, plan: &mut Plan, handler: &HandlerId) -> Result {
         if self.is_paused(handler).await? {
             plan.warnings.push(format!(
                 "{handler} is paused: nothing runs until it is resumed"

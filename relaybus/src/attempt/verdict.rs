@@ -20,7 +20,7 @@ use std::time::Duration;
 use super::outcome::{Ending, Failure, Successor};
 use super::uncharged::Uncharged;
 use crate::clock::Timestamp;
-use crate::engine::{HandlerSpec, Kind};
+use crate::engine::{HandlerSpec, Kind, implicit_key};
 use crate::error::{Error, ErrorInfo, Wait};
 use crate::event::{EventType, OrderingKey, Scheduling};
 use crate::store::queues::QueueId;
@@ -233,7 +233,7 @@ impl Judge<'_> {
             },
             trouble: None,
             is_requested: false,
-            may_park: !failure.is_unwanted && !has_key_of_schedule(claimed),
+            may_park: !failure.is_unwanted && !has_implicit_key(claimed),
         }
     }
 
@@ -243,11 +243,12 @@ impl Judge<'_> {
     }
 }
 
-/// Whether the event is a tick with its schedule's implicit key, with which its id begins. That key only keeps the ticks
-/// from overlapping.
-fn has_key_of_schedule(claimed: &Claimed) -> bool {
+/// Whether the event's key only keeps it in line with unrelated events: the implicit key of a received event's type, or that
+/// of a tick's schedule, with which the tick's id begins.
+fn has_implicit_key(claimed: &Claimed) -> bool {
     let key = claimed.lease.key.as_ref().map_or("", OrderingKey::as_str);
     key.starts_with("recurring:") && claimed.event.id.as_str().starts_with(key)
+        || key == implicit_key(&claimed.event.event_type).as_str()
 }
 
 /// The verdict on a delivery that a rate limit holds back.
@@ -344,7 +345,7 @@ mod tests {
             meter: crate::reports::Meter::default(),
             health: Default::default(),
             id: HandlerId::from_static("h"),
-            derived_in: None,
+            naming: None,
             types: TakenTypes::one(TakenType::new(TYPE, &[])),
             kind: Kind::Closure {
                 decode: |_| Ok(Box::new(())),

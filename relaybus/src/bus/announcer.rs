@@ -28,10 +28,11 @@ use crate::error::{Error, ErrorInfo, Result};
 use crate::event::{Event, EventId, OrderingKey};
 use crate::observe::Stage;
 use crate::publish::{Draft, Publish};
-use crate::reports::{ALWAYS, MINUTE, report};
+use crate::reports::MINUTE;
+use crate::store::StateKind;
 use crate::store::operate::bodies::{EVENTS_AT_ONCE, read_one};
 use crate::store::operate::{
-    AdminStore, DeadGroup, DeadRange, Delivery, EventSearch, Existing, Listing, ReportKind,
+    AdminStore, DeadGroup, DeadRange, Delivery, EventSearch, Existing, Listing,
 };
 use crate::store::{EventStore, is_erased, stable_hash};
 
@@ -114,20 +115,25 @@ impl Announcer {
         if let Some(cursors) = cursors {
             return Ok(cursors);
         }
-        let (store, initial) = (
-            self.engine.store.admin(),
-            self.engine.asked_now().await?.before(LAGS[0]),
-        );
-        save_cursor(store, initial, Existing::Keep).await?;
-        let stored = store.reports(ReportKind::Announced, ALWAYS, 1).await?;
-        let saved = stored
-            .first()
-            .and_then(|one| serde_json::from_str(&one.body).ok());
+        let initial: Timestamp = self.engine.asked_now().await?.before(LAGS[0]);
+        self.save_cursor(initial, Existing::Keep).await?;
+        let stored = self
+            .engine
+            .store
+            .state()
+            .read_state(StateKind::Announced)
+            .await?;
+        let saved = (stored.first()).and_then(|(_, body)| serde_json::from_str(body).ok());
         let saved: Timestamp = saved.unwrap_or(initial);
         Ok(cursors.insert(Cursors {
             listed_to: [saved; 3],
             saved,
         }))
+    }
+
+    async fn save_cursor(&self, at: Timestamp, existing: Existing) -> Result {
+        let store = self.engine.store.state();
+        store.save(StateKind::Announced, "", &at, existing).await
     }
 
     /// Announces the new deaths, and returns whether there were any.
@@ -156,7 +162,7 @@ impl Announcer {
         }
         let last: Timestamp = cursors.listed_to[2];
         if last < cursors.saved || last.since(cursors.saved) >= MINUTE {
-            save_cursor(store, last, Existing::Replace).await?;
+            self.save_cursor(last, Existing::Replace).await?;
             cursors.saved = last;
         }
         Ok(has_announced)
@@ -248,15 +254,6 @@ fn id_of_death(dead: &Delivery) -> EventId {
         "dead-lettered:{handler:016x}{event:016x}:{}",
         dead.claims
     ))
-}
-
-async fn save_cursor(store: &dyn AdminStore, at: Timestamp, existing: Existing) -> Result {
-    store
-        .put_reports(
-            &[report(ReportKind::Announced, Timestamp::EPOCH, "", &at)],
-            existing,
-        )
-        .await
 }
 
 impl DeadLettered {

@@ -10,7 +10,7 @@ use futures_util::FutureExt;
 use tokio::sync::Mutex;
 
 use super::reporter::{Reporter, current_reading};
-use super::{subscribing, supervise};
+use super::supervise;
 use crate::clock::Timestamp;
 use crate::dispatch::Shared;
 use crate::engine::{DEFAULT_PURGE_BATCH, Engine, RENEWAL_INTERVAL, Retention};
@@ -20,6 +20,7 @@ use crate::observe::{BacklogRead, Interest, LongestAttempt, Stage, WorkerChecked
 use crate::store::{
     EventStore, PurgeRequest, Purged, Statistics, StoreTransaction, TransactionOptions,
 };
+use crate::subscriptions::worker;
 use crate::task::AbortOnDrop;
 
 /// How often the probe checks whether the store has responded recently.
@@ -35,7 +36,25 @@ pub(super) fn start(
     dispatchers: &Arc<Shared>,
     first_purge: Duration,
 ) -> Vec<AbortOnDrop> {
-    let mut tasks = subscribing::start(engine);
+    let mut tasks: Vec<AbortOnDrop> = Vec::new();
+    if worker::subscribes_at_start(engine) {
+        let work = worker::keep_adding_past_events;
+        tasks.push(supervise::spawn(
+            engine,
+            "backfill task",
+            Stage::Backfill,
+            work,
+        ));
+        if engine.options.dispatcher.enabled {
+            let work = worker::keep_alive;
+            tasks.push(supervise::spawn(
+                engine,
+                "subscription task",
+                Stage::Renew,
+                work,
+            ));
+        }
+    }
     tasks.push(supervise::spawn(
         engine,
         "payload erasing task",
@@ -284,6 +303,7 @@ impl Engine {
         request.dead_before = retention.dead_before(now);
         let mut total = Purged::default();
         loop {
+            self.catch_up().await?;
             let purged = self.store.retention().purge(&request).await?;
             total.events += purged.events;
             total.dead += purged.dead;

@@ -59,7 +59,8 @@ pub(super) fn run(lifecycle: &Arc<Lifecycle>, until: Until) -> BoxFuture<'_, Res
         {
             lifecycle.until_idle().await?;
         }
-        // A failing schedule or timer must not hold up the deliveries, so its error is returned last.
+        // A held handler or a failing schedule or timer must not hold up the other deliveries, so its error comes last.
+        lifecycle.engine.subscribers.require_answers()?;
         published.map(|()| attempts)
     })
 }

@@ -76,6 +76,7 @@ impl<S: EventStore> RelayBusBuilder<S> {
                 reports: true,
                 durable_subscriptions: None,
                 keys_from_payloads: true,
+                drops_unhandled_messages: false,
                 backlog_interval: None,
                 subscriptions: Vec::new(),
                 left_out: Vec::new(),
@@ -143,12 +144,6 @@ impl<S: EventStore> RelayBusBuilder<S> {
     ///
     /// A bus whose dispatcher is disabled subscribes at its first `drain` or `run_once`. Pass `true` to make its `start`
     /// subscribe too.
-    ///
-    /// If a transaction stays open while a handler subscribes, a backfill later adds that transaction's events. If over
-    /// 2,000 of the handler's events were stored beside the transaction, the handler can also get some of those.
-    ///
-    /// The check for missed events reads a sample. If another handler received an event, the check usually does not
-    /// report it for a route, or for a handler that was added later.
     #[doc(alias("subscribe", "rolling deploy"))]
     pub fn durable_subscriptions(mut self, enabled: bool) -> Self {
         self.options.durable_subscriptions = Some(enabled);
@@ -450,14 +445,12 @@ impl<S: EventStore> RelayBusBuilder<S> {
     ///
     /// The broker gives each message to only one process of a service. During a rolling deployment, an old process can
     /// therefore receive an event type that only the new version handles. It stores the event with a delivery for every
-    /// subscribed handler. For a type without one, it also looks in the reports of running workers that have the same
-    /// `source`, which costs a few queries per batch. An explicit `durable_subscriptions(true)` skips that search.
+    /// subscribed handler. An event whose type has no handler is stored too, and waits for the first one, unless you call
+    /// [`drop_unhandled_messages`](Self::drop_unhandled_messages).
     ///
-    /// If a received event's type has no handler, the process acknowledges the message without storing it, unless it handles
-    /// another version of that type, or the service has no handler yet. Such a stored event has the header
-    /// `relaybus-received`. The process logs one warning for each such type. If the codec can still read the type, a skipped
-    /// payload need not be JSON, so a topic can carry Avro events that your service does not handle. A type that is not a
-    /// valid relaybus name is skipped too. The warning shows `com.example.Parcel#Lost` as `invalid:com.example.Parcel_Lost`.
+    /// If the service has handlers, but none for any version of a message's type, the message need not be decodable: it is
+    /// then acknowledged without being stored. A topic can therefore carry Avro events that your service does not handle. A
+    /// type that is not a valid relaybus name, such as `com.example.Parcel#Lost`, becomes `invalid:com.example.Parcel_Lost`.
     pub fn receive_from<D: Into<String>>(
         mut self,
         transport: impl Into<String>,
@@ -479,10 +472,22 @@ impl<S: EventStore> RelayBusBuilder<S> {
     ///
     /// - The payload does not parse. The bus logs one warning per event type, and the delivery fails.
     /// - The key is empty, is too long or contains NUL, or its closure panics. The bus logs one warning per event type.
-    /// - The process does not know the Rust type from a handler, a route or a linked `#[consumer]`, as in a rolling
-    ///   deployment. The bus logs one warning per event type, unless a `Handler::raw` of this bus takes it.
+    ///
+    /// If the process does not know the Rust type from a handler, a route or a linked `#[consumer]`, it cannot compute the
+    /// key. Unless the type's handlers declare none, the event then gets the key `received:<type>`, which keeps all such
+    /// events of the type in order. A dead letter never parks that key.
     pub fn keys_from_payloads(mut self, enabled: bool) -> Self {
         self.options.keys_from_payloads = enabled;
+        self
+    }
+
+    /// Sets whether the bus acknowledges a received message without storing it, if the service has handlers but none for any
+    /// version of the message's type. Defaults to `false`: such an event is stored, and waits for its first handler.
+    ///
+    /// Enable it to save the writes for a busy shared topic. A handler that you add later then gets only the messages that
+    /// arrive after its first `start`.
+    pub fn drop_unhandled_messages(mut self, enabled: bool) -> Self {
+        self.options.drops_unhandled_messages = enabled;
         self
     }
 }

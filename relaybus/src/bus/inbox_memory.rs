@@ -1,4 +1,4 @@
-//! Keeps the transports' positions among the store's reports, and looks up received events.
+//! Keeps the transports' positions in the store, and looks up received events.
 
 use std::collections::HashSet;
 
@@ -10,23 +10,19 @@ use crate::engine::Engine;
 use crate::envelope::Envelope;
 use crate::error::Result;
 use crate::event::{EventId, EventType};
-use crate::reports::{ALWAYS, report};
+use crate::store::operate::Existing;
 use crate::store::operate::bodies::each_event;
-use crate::store::operate::{Existing, ReportKind};
-use crate::store::{NewEvent, stable_hash};
+use crate::store::{NewEvent, StateKind, stable_hash};
 use crate::transport::memory::{InboxMemory, Presence};
-
-/// More than any store has, because there is one position per group and destination.
-const MAX_POSITIONS: usize = 100_000;
 
 impl InboxMemory for Engine {
     fn positions<'a>(&'a self, scope: &'a str) -> BoxFuture<'a, Result<Vec<Value>>> {
         Box::pin(async move {
-            let (store, prefix) = (self.store.admin(), hashed(scope));
-            let all = (store.reports(ReportKind::Position, ALWAYS, MAX_POSITIONS)).await?;
-            let own = all.iter().filter(|one| one.name.starts_with(&prefix));
+            let prefix: String = hashed(scope);
+            let all = self.store.state().read_state(StateKind::Position).await?;
+            let own = all.iter().filter(|(name, _)| name.starts_with(&prefix));
             Ok(own
-                .filter_map(|one| serde_json::from_str(&one.body).ok())
+                .filter_map(|(_, body)| serde_json::from_str(body).ok())
                 .collect())
         })
     }
@@ -39,18 +35,20 @@ impl InboxMemory for Engine {
     ) -> BoxFuture<'a, Result<()>> {
         Box::pin(async move {
             let name = hashed(scope) + &hashed(name);
-            let one = report(ReportKind::Position, Timestamp::EPOCH, &name, &position);
-            (self.store.admin().put_reports(&[one], Existing::Replace)).await
+            let store = self.store.state();
+            store
+                .save(StateKind::Position, &name, &position, Existing::Replace)
+                .await
         })
     }
 
     fn look_up(&self, events: Vec<(Envelope, Timestamp)>) -> BoxFuture<'_, Result<Vec<Presence>>> {
         Box::pin(async move {
             let types: Vec<&EventType> = events.iter().map(|(one, _)| &one.event_type).collect();
-            let (elsewhere, now) = (self.unhandled_types(&types).await?, self.now());
+            let (dropped, now) = (self.dropped_types(&types).await?, self.now());
             let accepted: Vec<(Option<NewEvent>, Timestamp)> = events
                 .into_iter()
-                .map(|(event, at)| (self.accept(event, now, &elsewhere).ok().flatten(), at))
+                .map(|(event, at)| (self.accept(event, now, &dropped).ok().flatten(), at))
                 .collect();
             let ids: Vec<EventId> = (accepted.iter().filter_map(|(event, _)| event.as_ref()))
                 .flat_map(|event| event.alias.iter().chain([&event.envelope.id]).cloned())
@@ -79,7 +77,7 @@ impl InboxMemory for Engine {
     }
 }
 
-/// A report's name must be short and in ASCII. Names are stored, so this format never changes.
+/// A record's name must be short and in ASCII. Names are stored, so this format never changes.
 fn hashed(text: &str) -> String {
     format!("{:016x}", stable_hash(text))
 }

@@ -10,7 +10,7 @@ use super::reporter::Reporter;
 use super::stop::StopResult;
 use super::supervise::Dispatcher;
 use super::transport_owners::Owned;
-use super::{background, subscribing, warnings};
+use super::{background, warnings};
 use crate::catalog::Declarations;
 use crate::dispatch::{Assignment, Shared};
 use crate::engine::{Engine, is_left_out};
@@ -18,6 +18,7 @@ use crate::error::{Error, ErrorInfo, Result};
 use crate::observe::Stage;
 use crate::registry::States;
 use crate::store::{EventStore, WatchGuard};
+use crate::subscriptions::worker;
 use crate::task::{self, AbortOnDrop};
 use crate::timers::Timers;
 use crate::transport::Inbox;
@@ -39,7 +40,7 @@ pub(crate) struct Lifecycle {
     /// Subscriptions, in their order, that earlier starts have made: a start that is repeated
     /// makes the others.
     subscribed: AtomicUsize,
-    manual: Option<subscribing::Manual>,
+    manual: Option<worker::Manual>,
     announcer: Option<Arc<Announcer>>,
     pub(super) stopped: Notify,
     #[cfg(feature = "cron")]
@@ -99,7 +100,7 @@ impl Lifecycle {
     ) -> Self {
         Self {
             timers: Arc::default(),
-            manual: subscribing::Manual::of(&engine),
+            manual: worker::Manual::of(&engine),
             announcer: Announcer::of(&engine),
             engine,
             declarations,
@@ -270,15 +271,16 @@ impl Lifecycle {
         Ok(())
     }
 
-    /// Subscribes the handlers before a manual run, unless `start` is responsible for that.
+    /// Subscribes the handlers before a manual run unless `start` is responsible for that, and completes their catch-up.
     pub(super) async fn prepare_manual_run(&self) -> Result<()> {
         let is_idle: bool = matches!(*self.lock(), State::Idle);
         if is_idle {
             Box::pin(self.engine.renew_retention()).await;
         }
+        let has_subscribed: bool = !is_idle && worker::subscribes_at_start(&self.engine);
         match &self.manual {
-            Some(manual) if is_idle || !subscribing::subscribes_at_start(&self.engine) => {
-                Box::pin(manual.subscribe(&self.engine)).await
+            Some(manual) if !has_subscribed || self.is_running() => {
+                Box::pin(manual.prepare(&self.engine, has_subscribed)).await
             }
             _ => Ok(()),
         }
@@ -303,8 +305,8 @@ impl Lifecycle {
         let handlers = Vec::from_iter(engine.handlers.by_id.keys().cloned());
         // The first publish or session repeats this, and reports the error.
         drop(store.prepare_handlers(&handlers).await);
-        // Before the transports: a message that arrives earlier could be discarded by an older member of the group.
-        Box::pin(subscribing::subscribe(engine)).await?;
+        // Before the transports, so that the handlers are owed every message that this process receives.
+        Box::pin(worker::subscribe(engine)).await?;
         let mut tasks: Vec<AbortOnDrop> = Vec::new();
         #[cfg(feature = "cron")]
         tasks.extend(self.start_schedules().await?);
@@ -328,7 +330,7 @@ impl Lifecycle {
         let reports = engine.options.reports && dispatches;
         let mut reporter = reports.then(|| Reporter::new(engine, &self.dispatchers));
         if let Some(reporter) = &mut reporter {
-            // Older workers learn from this report which events they must not discard or dead-letter. It is also the only
+            // Older workers learn from this report which events they must not dead-letter. It is also the only
             // trace of a worker that crashes on its first delivery.
             reporter.introduce().await;
         }

@@ -1,20 +1,17 @@
 //! Stores events from external sources, deduplicated by source and id. Routes get no deliveries of them, so a received
 //! event is never sent back to the broker.
 
-use std::collections::{BTreeSet, HashMap, HashSet};
+use std::collections::HashSet;
 use std::sync::Arc;
 
 use futures_util::future::BoxFuture;
 
 use crate::clock::Timestamp;
-use crate::engine::{Appending, Engine, Known, MAX_WARNED_TYPES, Origin};
-use crate::envelope::{
-    DEFAULT_SOURCE, Envelope, MAX_RELATED_ID_BYTES, RECEIVED_HEADER, SQL_SOURCE, check_storable,
-};
+use crate::engine::{Appending, Engine, Known, MAX_WARNED_TYPES, implicit_key};
+use crate::envelope::{DEFAULT_SOURCE, Envelope, MAX_RELATED_ID_BYTES, SQL_SOURCE, check_storable};
 use crate::error::{Error, Result};
 use crate::escaped::Escaped;
 use crate::event::{EventId, EventType, OrderingKey};
-use crate::handler_id::HandlerId;
 use crate::observe::{Interest, InvalidMessage, ReceiveFinished};
 use crate::panics::lock;
 use crate::store::{AppendBatch, AppendOutcome, NewEvent};
@@ -23,9 +20,6 @@ use crate::transport::{Receive, ReceiveOutcome, Received};
 
 /// An answer for each event of a batch.
 type Answers = Vec<Result<ReceiveOutcome>>;
-/// The event types that have neither a handler here nor a subscription, each with the handlers that other running
-/// workers of this service have for it. A type without any is ignored, unless a handler is expected.
-type Elsewhere = HashMap<EventType, Arc<[HandlerId]>>;
 
 impl Receive for Engine {
     fn receive_all<'a>(
@@ -80,13 +74,9 @@ impl Receive for Engine {
 
     fn ignores<'a>(&'a self, event_type: &'a EventType) -> BoxFuture<'a, Result<bool>> {
         Box::pin(async move {
-            let elsewhere: Elsewhere = self.unhandled_types(&[event_type]).await?;
-            let is_ignored =
-                is_unhandled(event_type, &elsewhere) && !self.expects_a_handler_for(event_type);
-            if is_ignored {
-                self.warn_unhandled(event_type, false);
-            }
-            Ok(is_ignored)
+            let is_foreign = |known: &Known| self.is_foreign(known, event_type);
+            Ok(is_foreign(&self.subscribers.known())
+                && is_foreign(&*self.reload_subscriptions().await?))
         })
     }
 
@@ -102,20 +92,20 @@ impl Engine {
             .map_or("", |transport| transport.system())
     }
 
-    /// Stores what can be stored and has a handler, with one commit.
+    /// Stores what can be stored, with one commit.
     async fn store_received(&self, batch: Vec<Received>) -> Result<Answers> {
         let types: Vec<&EventType> = batch
             .iter()
             .map(|received| &received.event.event_type)
             .collect();
-        let elsewhere = self.unhandled_types(&types).await?;
+        let dropped = self.dropped_types(&types).await?;
         let now = self.now();
         let mut events = Vec::with_capacity(batch.len());
         // None where the store has the answer.
         let known: Vec<Option<Result<ReceiveOutcome>>> = batch
             .into_iter()
             .map(
-                |received| match self.accept(received.event, now, &elsewhere) {
+                |received| match self.accept(received.event, now, &dropped) {
                     Ok(Some(event)) => {
                         events.push(event);
                         None
@@ -127,12 +117,9 @@ impl Engine {
             .collect();
         // A sealer's failure is not the message's fault, so it fails the whole batch and the broker delivers it again.
         for event in &mut events {
-            self.seal(&mut event.envelope)?;
+            self.seal_received(&mut event.envelope)?;
         }
-        let mut stored = self
-            .append_received(events, now, &elsewhere)
-            .await?
-            .into_iter();
+        let mut stored = self.append_received(events, now).await?.into_iter();
         let answered = known
             .into_iter()
             .map(|answer| answer.or_else(|| stored.next()));
@@ -141,58 +128,41 @@ impl Engine {
             .collect())
     }
 
-    pub(super) async fn unhandled_types(&self, received: &[&EventType]) -> Result<Elsewhere> {
-        let unhandled = |known: &Known| -> HashSet<&EventType> {
-            received
-                .iter()
-                .copied()
-                .filter(|name| {
-                    known
-                        .handlers_of(&self.handlers, name, Origin::Received)
-                        .is_empty()
-                })
-                .collect()
-        };
-        if unhandled(&self.subscribers.known()).is_empty() {
-            return Ok(Elsewhere::new());
+    /// The types among `received` that this bus is configured to drop.
+    pub(super) async fn dropped_types(
+        &self,
+        received: &[&EventType],
+    ) -> Result<HashSet<EventType>> {
+        let mut dropped: HashSet<EventType> = HashSet::new();
+        if self.options.drops_unhandled_messages {
+            dropped.extend(received.iter().copied().cloned());
+            let known: Arc<Known> = self.subscribers.known();
+            dropped.retain(|name| self.is_foreign(&known, name));
         }
-        // A subscription that the cache lacks must not make this bus discard an event.
-        let types = unhandled(&*self.reload_subscriptions().await?);
-        // The workers of release 0.11.0 do not subscribe by default.
-        let others = if types.is_empty() || self.options.durable_subscriptions == Some(true) {
-            Vec::new()
-        } else {
-            self.handlers_of_service().await?
-        };
-        let takers = |event_type: &EventType| {
-            let takers = others
-                .iter()
-                .filter(|(_, types)| types.contains(event_type));
-            let ids: BTreeSet<&HandlerId> = takers.map(|(id, _)| id).collect();
-            (event_type.clone(), ids.into_iter().cloned().collect())
-        };
-        Ok(types.into_iter().map(takers).collect())
+        if !dropped.is_empty() {
+            // A subscription that the cache lacks must not make this bus drop an event.
+            let known: Arc<Known> = self.reload_subscriptions().await?;
+            dropped.retain(|name| self.is_foreign(&known, name));
+        }
+        Ok(dropped)
     }
 
-    /// The event to store, or `None` if the service has no use for its type.
+    /// The event to store, or `None` if its type is `dropped`.
     pub(super) fn accept(
         &self,
         mut event: Envelope,
         now: Timestamp,
-        elsewhere: &Elsewhere,
+        dropped: &HashSet<EventType>,
     ) -> Result<Option<NewEvent>> {
         check(&event)?;
-        if is_unhandled(&event.event_type, elsewhere) {
-            let is_kept = self.expects_a_handler_for(&event.event_type);
-            self.warn_unhandled(&event.event_type, is_kept);
-            if !is_kept {
-                return Ok(None);
-            }
-            event.headers = event.headers.with([(RECEIVED_HEADER, "true")])?;
+        if dropped.contains(&event.event_type) {
+            return Ok(None);
         }
-        if self.options.keys_from_payloads {
-            let is_handled_here = !self.handlers.local_of(&event.event_type).is_empty();
-            self.handlers.payload_keys.fill(&mut event, is_handled_here);
+        if self.options.keys_from_payloads
+            && !self.handlers.payload_keys.fill(&mut event)
+            && event.key.is_none()
+        {
+            event.key = self.implicit_key_of(&event.event_type);
         }
         let unnamed_source = match event.source.strip_prefix(&*self.options.source) {
             Some("") => Some(DEFAULT_SOURCE),
@@ -210,55 +180,46 @@ impl Engine {
         Ok(Some(event))
     }
 
-    /// A service that receives without any handler is waiting for its first worker, which adopts the stored events.
-    fn expects_a_handler_for(&self, event_type: &EventType) -> bool {
-        let known = self.subscribers.known();
-        let has_no_handler = self.handlers.local_types().next().is_none()
-            && known.subscriptions.iter().all(|one| one.handler.is_route());
-        has_no_handler || self.handles_a_version_of(event_type)
-    }
-
-    /// Whether the service handles another version of the type, so that it probably needs this one after an upgrade.
-    pub(super) fn handles_a_version_of(&self, event_type: &EventType) -> bool {
-        let known = self.subscribers.known();
-        let local = known
+    /// Whether the service has handlers, but none for any version of the type. A service without any is waiting for its
+    /// first worker.
+    fn is_foreign(&self, known: &Known, event_type: &EventType) -> bool {
+        let subscribed = known
             .subscriptions
             .iter()
             .filter(|one| !one.handler.is_route());
-        let mut types = self
-            .handlers
-            .local_types()
-            .chain(local.map(|one| &one.event_type));
-        types.any(|handled| handled != event_type && handled.is_version_of(event_type))
+        let subscribed = subscribed.map(|one| &one.event_type);
+        let mut handled = self.handlers.local_types().chain(subscribed).peekable();
+        handled.peek().is_some() && !handled.any(|name| name.is_version_of(event_type))
     }
 
-    /// Logs each type without a handler once.
-    fn warn_unhandled(&self, event_type: &EventType, is_kept: bool) {
-        let mut warned = lock(&self.warned_ignored);
-        if warned.len() >= MAX_WARNED_TYPES || !warned.insert(event_type.clone()) {
-            return;
+    /// The key for a message without one, whose Rust type this process lacks. A type without a handler may declare a key too.
+    fn implicit_key_of(&self, event_type: &EventType) -> Option<OrderingKey> {
+        let known: Arc<Known> = self.subscribers.known();
+        let mut takers = (known.subscriptions.iter())
+            .filter(|one| one.event_type == *event_type && !one.handler.is_route())
+            .peekable();
+        if takers.peek().is_none() {
+            return self
+                .handlers
+                .local_of(event_type)
+                .is_empty()
+                .then(|| implicit_key(event_type));
         }
-        if is_kept && !self.handles_a_version_of(event_type) {
-            self.warn_unrouted(event_type);
-        } else if is_kept {
-            tracing::warn!(event_type = %Escaped(&event_type), "a received event type has no handler, but another version of it has, so its events are stored without a delivery: deploy a handler for it, then run `relaybus backfill` for that handler, unless the sender publishes each event in both versions");
-        } else {
-            tracing::warn!(event_type = %Escaped(&event_type), "a received event type has no handler: events of this type are acknowledged and not stored");
+        takers.any(|one| one.details.has_key).then_some(())?;
+        let mut warned = lock(&self.warned_keyless);
+        if warned.len() < MAX_WARNED_TYPES && warned.insert(event_type.clone()) {
+            tracing::warn!(event_type = %Escaped(&event_type), "received events of this type have no ordering key, and this process lacks their Rust type, so they run one at a time: deploy the handler to every process that receives them");
         }
+        Some(implicit_key(event_type))
     }
 
-    async fn append_received(
-        &self,
-        events: Vec<NewEvent>,
-        now: Timestamp,
-        elsewhere: &Elsewhere,
-    ) -> Result<Answers> {
+    async fn append_received(&self, events: Vec<NewEvent>, now: Timestamp) -> Result<Answers> {
         if events.is_empty() {
             return Ok(Vec::new());
         }
         let mut batch = AppendBatch::new(events, now);
         batch.by_store_clock = true;
-        match self.append_batch(&mut batch, elsewhere).await {
+        match self.append_batch(&mut batch).await {
             Err(error) if error.is_retryable() => Err(error),
             Err(error) if batch.events.len() == 1 => Ok(vec![Err(error)]),
             Ok(outcomes) => Ok(outcomes.into_iter().map(Ok).collect()),
@@ -267,7 +228,7 @@ impl Engine {
                 let mut answers = Vec::with_capacity(batch.events.len());
                 for event in std::mem::take(&mut batch.events) {
                     batch.events = vec![event];
-                    answers.push(match self.append_batch(&mut batch, elsewhere).await {
+                    answers.push(match self.append_batch(&mut batch).await {
                         Err(error) if error.is_retryable() => return Err(error),
                         answer => answer.map(|outcomes| {
                             outcomes
@@ -282,12 +243,8 @@ impl Engine {
         }
     }
 
-    async fn append_batch(
-        &self,
-        batch: &mut AppendBatch,
-        elsewhere: &Elsewhere,
-    ) -> Result<Vec<ReceiveOutcome>> {
-        let mut appending = Appending::received(self, elsewhere);
+    async fn append_batch(&self, batch: &mut AppendBatch) -> Result<Vec<ReceiveOutcome>> {
+        let mut appending = Appending::received(self);
         appending.address(batch);
         let appended = loop {
             match self.store.outbox().append_alone(batch).await {
@@ -302,12 +259,6 @@ impl Engine {
         };
         Ok(appended.outcomes.iter().map(outcome).collect())
     }
-}
-
-fn is_unhandled(event_type: &EventType, elsewhere: &Elsewhere) -> bool {
-    elsewhere
-        .get(event_type)
-        .is_some_and(|handlers| handlers.is_empty())
 }
 
 /// A broker's message may carry anything; what cannot be stored can never be handled.

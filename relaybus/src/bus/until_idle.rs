@@ -21,7 +21,6 @@ use futures_util::future::try_join_all;
 use tokio::sync::oneshot;
 
 use super::lifecycle::Lifecycle;
-use super::subscribing;
 use crate::clock::Timestamp;
 use crate::dispatch::{Assignment, IdleReport, Remaining, is_in_handler_of};
 use crate::error::{Error, Result};
@@ -29,6 +28,7 @@ use crate::handler_id::HandlerId;
 use crate::panics::lock;
 use crate::store::operate::{AdminStore, Delivery, Listing};
 use crate::store::{Database, PauseSet, RateLimits};
+use crate::subscriptions::worker;
 
 /// The longest pause between two rounds.
 const MAX_PAUSE: Duration = Duration::from_secs(1);
@@ -85,6 +85,7 @@ impl Lifecycle {
             // A response is missing if its dispatcher has panicked or stopped.
             let reports = responses.await.unwrap_or_default();
             if !has_work && !reports.is_empty() && reports == previous {
+                engine.subscribers.require_answers()?;
                 return published.and(self.timers.check().await);
             }
             previous = reports;
@@ -100,7 +101,7 @@ impl Lifecycle {
     ) -> Result<bool> {
         let engine = &self.engine;
         let most = reports.iter().map(|report| report.remaining).max();
-        if most == Some(Remaining::Postponed) || subscribing::is_backfilling(engine).await? {
+        if most == Some(Remaining::Postponed) || worker::is_adding_past_events(engine).await? {
             return Ok(true);
         }
         if most <= Some(Remaining::Nothing) {
@@ -128,8 +129,9 @@ impl Lifecycle {
                     Remaining::WithOthers => has_live_owners.get(&spec.id) != Some(&true),
                     remaining => remaining == Remaining::Unseen,
                 };
-                let is_held =
-                    paused.blocks(&spec.id, None) || limits.on(&spec.id, None, now).is_some();
+                let is_held = paused.blocks(&spec.id, None)
+                    || limits.on(&spec.id, None, now).is_some()
+                    || (engine.subscribers.held().iter()).any(|one| one.handler == spec.id);
                 if is_in_doubt && !is_held && has_due(store, &spec.id, &paused, now).await? {
                     return Ok(true);
                 }

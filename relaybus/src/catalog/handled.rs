@@ -222,6 +222,7 @@ pub const fn entries<const N: usize>(
             location,
             consumer,
             has_derived_id: false,
+            path: "",
         };
         i += 1;
     }

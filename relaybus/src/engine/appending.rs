@@ -3,7 +3,6 @@
 //! A store rejects a batch if the cached subscriptions are outdated, or if an id belongs to an event from another
 //! source. In both cases the caller's transaction stays usable, so the corrected batch is appended again.
 
-use std::collections::HashMap;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
@@ -11,7 +10,6 @@ use super::subscribers::{Known, Origin};
 use super::{Engine, TimerBody};
 use crate::error::{Error, Result};
 use crate::event::EventType;
-use crate::handler_id::HandlerId;
 use crate::store::subscriptions::Versioned;
 use crate::store::{AppendBatch, AppendOutcome, Appended, NewEvent};
 
@@ -22,8 +20,6 @@ const MAX_CORRECTIONS: u32 = 16;
 pub(crate) struct Appending<'e> {
     engine: &'e Engine,
     origin: Origin,
-    /// The handlers for event types that have neither a handler here nor a subscription.
-    fallback: Option<&'e HashMap<EventType, Arc<[HandlerId]>>>,
     /// The timer of each event, if the events are those of timers.
     timers: &'e [TimerBody],
     /// The events that an earlier attempt has stored.
@@ -42,19 +38,14 @@ impl<'e> Appending<'e> {
             timers,
             engine,
             origin: Origin::Published,
-            fallback: None,
             stored: Vec::new(),
             corrections: 0,
         }
     }
 
-    pub(crate) fn received(
-        engine: &'e Engine,
-        fallback: &'e HashMap<EventType, Arc<[HandlerId]>>,
-    ) -> Self {
+    pub(crate) fn received(engine: &'e Engine) -> Self {
         Self {
             origin: Origin::Received,
-            fallback: Some(fallback),
             ..Self::published(engine)
         }
     }
@@ -70,11 +61,6 @@ impl<'e> Appending<'e> {
         for (index, event) in batch.events.iter_mut().enumerate() {
             let event_type = &event.envelope.event_type;
             event.handlers = known.handlers_of(&self.engine.handlers, event_type, self.origin);
-            if event.handlers.is_empty()
-                && let Some(handlers) = self.fallback.and_then(|all| all.get(event_type))
-            {
-                event.handlers = handlers.clone();
-            }
             // A worker that upgrades late then keeps the event, as a pending delivery or a dead letter.
             let timer: Option<&TimerBody> = self.timers.get(index);
             let formerly: &[EventType] = timer.map_or(event.formerly, |timer| &timer.formerly);
@@ -146,7 +132,10 @@ impl<'e> Appending<'e> {
         };
         event.envelope = opened;
         event.use_alias()?;
-        self.engine.seal(&mut event.envelope)
+        match self.origin {
+            Origin::Published => self.engine.seal(&mut event.envelope),
+            Origin::Received => self.engine.seal_received(&mut event.envelope),
+        }
     }
 
     /// The result of the whole append, given that of its last attempt.

@@ -2,7 +2,8 @@
 //!
 //! Each bus collects the events whose deliveries it has finished, and erases them in batches. The store skips an event
 //! that has other unfinished deliveries; the bus that finishes the last one erases it. The regular purge walks over all
-//! events, and erases what a crash or an operator has left behind.
+//! events, and erases what a crash or an operator has left behind. An event that has had no delivery keeps its payload,
+//! because it waits for the first handler of its type.
 
 use std::sync::{Mutex, PoisonError};
 
@@ -12,6 +13,8 @@ use super::{Engine, Retention};
 use crate::error::Result;
 use crate::event::EventId;
 use crate::store::EraseRequest;
+use crate::subscriptions::announce::TIMEOUT;
+use crate::subscriptions::catch_up::catch_up;
 
 /// The number of collected events at which they are erased early.
 const BATCH: usize = 10_000;
@@ -86,7 +89,15 @@ impl Engine {
         }
     }
 
+    /// Completes every catch-up, because a new subscription may be owed events that look finished.
+    pub(crate) async fn catch_up(&self) -> Result {
+        Box::pin(catch_up(&self.store, self.clock.as_ref(), Some(TIMEOUT))).await
+    }
+
     async fn erase(&self, events: &[EventId], retention: Retention) -> Result {
+        if !events.is_empty() {
+            self.catch_up().await?;
+        }
         for events in events.chunks(CALL) {
             let mut request = EraseRequest::new(events);
             request.keeps_dead = !retention.erases_dead();

@@ -34,7 +34,7 @@ pub(crate) use appending::Appending;
 pub(crate) use forgotten::{is_left_out, unknown_names};
 pub(crate) use handler_health::HandlerHealth;
 pub use handlers::HandlerInfo;
-pub(crate) use handlers::{DynCall, HandlerSpec, Handlers, Kind, RouteTarget};
+pub(crate) use handlers::{DynCall, HandlerSpec, Handlers, Kind, Naming, RouteTarget};
 pub(crate) use isolated::{Announcement, Isolated, within};
 pub use middleware::HandlerCall;
 pub(crate) use middleware::{Middleware, ReadyLayers, TransactionSlot, call};
@@ -46,12 +46,12 @@ pub use options::{
     DEFAULT_SEND_RUN_LENGTH, DEFAULT_SHUTDOWN_TIMEOUT, DEFAULT_TRANSACTION_TIMEOUT,
     DispatcherOptions, RetainPayloads, RetentionOptions, UnroutedEvents,
 };
-pub(crate) use payload_keys::MAX_WARNED_TYPES;
+pub(crate) use payload_keys::{MAX_WARNED_TYPES, implicit_key};
 pub(crate) use registration::{Given, Surroundings, assemble};
 pub(crate) use retention::{RENEWAL_INTERVAL, Records, Retention};
 pub(crate) use store_answers::StoreAnswers;
 pub(crate) use store_time::StoreTime;
-pub(crate) use subscribers::{Known, Origin};
+pub(crate) use subscribers::Known;
 pub(crate) use timer_body::TimerBody;
 pub(crate) use wake::Wake;
 
@@ -123,7 +123,7 @@ pub(crate) struct Engine {
     /// Whether the latest pass over the due timers failed, or left a timer that cannot fire.
     pub(crate) timers_fail: AtomicBool,
     pub(crate) warned_unrouted: Mutex<HashSet<EventType>>,
-    pub(crate) warned_ignored: Mutex<HashSet<EventType>>,
+    pub(crate) warned_keyless: Mutex<HashSet<EventType>>,
     /// Routes, each with a former name that it has sent under the present one.
     pub(crate) warned_relabelled: Mutex<HashSet<(HandlerId, EventType)>>,
     pub(crate) commit_polls: Arc<CommitPolls>,
@@ -227,7 +227,10 @@ impl Engine {
 
     /// Reads the durable subscriptions from the store into the cache.
     pub(crate) async fn reload_subscriptions(&self) -> Result<Arc<Known>> {
-        self.subscribers.reload(&self.store, &self.handlers).await
+        let holds: bool = self.options.durable_subscriptions != Some(false);
+        (self.subscribers)
+            .reload(&self.store, &self.handlers, holds, &self.dispatchers)
+            .await
     }
 
     pub(crate) fn has_warned_unrouted(&self, event_type: &EventType) -> bool {
@@ -239,7 +242,7 @@ impl Engine {
         let mut warned = lock(&self.warned_unrouted);
         if warned.insert(event_type.clone()) {
             let forgotten = self.forgotten_handler_of(event_type);
-            tracing::warn!(event_type = %Escaped(&event_type), forgotten, "event has no handler and no route: it is stored for a new handler that starts within an hour, and any other needs `relaybus backfill`");
+            tracing::warn!(event_type = %Escaped(&event_type), forgotten, "event has no handler and no route: it is stored, and waits for the first worker that takes its type");
         }
     }
 }

@@ -477,8 +477,8 @@ pub(crate) struct BusOptions {
     pub(crate) reports: bool,
     /// `None` is the default, which subscribes the handlers when the bus begins to run them.
     pub(crate) durable_subscriptions: Option<bool>,
-    /// `None` works like `false`, with a warning.
     pub(crate) keys_from_payloads: bool,
+    pub(crate) drops_unhandled_messages: bool,
     pub(crate) backlog_interval: Option<Duration>,
     /// Ids of linked handlers that this bus is not to have; `*` at the end stands for any rest.
     pub(crate) left_out: Vec<String>,

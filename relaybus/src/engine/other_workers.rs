@@ -73,18 +73,6 @@ impl Engine {
         Ok(())
     }
 
-    /// The handlers of this service's running workers, with their event types, according to the workers' reports.
-    pub(crate) async fn handlers_of_service(&self) -> Result<Vec<(HandlerId, Vec<EventType>)>> {
-        let workers = self.running_workers().await?.into_iter();
-        let handlers = workers
-            .filter(|worker| *worker.service == *self.options.source)
-            .flat_map(|worker| worker.handlers)
-            .filter(|(id, _)| !id.is_route());
-        Ok(handlers
-            .map(|(id, report)| (id, report.policy.events))
-            .collect())
-    }
-
     async fn running_workers(&self) -> Result<Vec<WorkerReport>> {
         let store = self.store.admin();
         let all = reports::read::<WorkerReport>(store, ReportKind::Worker, ALWAYS, MAX_PAGE);

@@ -15,6 +15,11 @@ use crate::registry::linked;
 /// The most event types that a bus warns about. A broker can send any number of them.
 pub(crate) const MAX_WARNED_TYPES: usize = 1_000;
 
+/// The key that keeps received events of one type in order if their own keys are unknown. It never parks.
+pub(crate) fn implicit_key(event_type: &EventType) -> OrderingKey {
+    OrderingKey::stored(format!("received:{event_type}"))
+}
+
 /// The Rust types that this process knows for each current or former name of an event type.
 #[derive(Debug, Default)]
 pub(crate) struct PayloadKeys {
@@ -44,13 +49,11 @@ impl PayloadKeys {
         }
     }
 
-    /// Takes what the event lacks from its payload. An event for which that fails is still stored.
-    pub(crate) fn fill(&self, event: &mut Envelope, is_handled_here: bool) {
+    /// Takes what the event lacks from its payload. An event for which that fails is still stored. Returns whether this
+    /// process has the event's Rust type.
+    pub(crate) fn fill(&self, event: &mut Envelope) -> bool {
         let Some(readers) = self.readers.get(&event.event_type) else {
-            if event.key.is_none() && !is_handled_here && self.is_first_warning(event) {
-                tracing::warn!(event_type = %Escaped(&event.event_type), "a received event is stored without an ordering key, because this process does not have its Rust type: if the type declares a key, deploy its handler to every process that receives it");
-            }
-            return;
+            return false;
         };
         let (mut has_failed, mut is_undecodable) = (false, false);
         for reader in readers {
@@ -65,6 +68,7 @@ impl PayloadKeys {
         if has_failed && self.is_first_warning(event) {
             tracing::warn!(event_type = %Escaped(&event.event_type), event_id = %Escaped(&event.id), trace_id = crate::trace::logged_id(event), "a received event is stored without its declared key, priority or tenant, and without a key it is not ordered and cannot park its key: check that the payload can be decoded, that reading these values does not panic, and that the key has 1 to 65536 bytes and no NUL character");
         }
+        true
     }
 
     fn is_first_warning(&self, event: &Envelope) -> bool {

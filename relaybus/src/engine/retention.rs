@@ -20,9 +20,8 @@ use super::options::{DEFAULT_RETENTION, RetainPayloads};
 use crate::clock::Timestamp;
 use crate::duration::in_one_unit;
 use crate::error::Result;
-use crate::reports::{ALWAYS, HOUR};
-use crate::store::MAX_PAGE;
-use crate::store::operate::{AdminStore, ReportKind};
+use crate::reports::HOUR;
+use crate::store::{StateKind, StateStore};
 
 /// How often a running bus renews its records.
 pub(crate) const RENEWAL_INTERVAL: Duration = HOUR;
@@ -92,13 +91,13 @@ pub(crate) struct Records {
 }
 
 impl Records {
-    pub(crate) async fn read(store: &dyn AdminStore) -> Result<Self> {
+    pub(crate) async fn read(store: &dyn StateStore) -> Result<Self> {
         let mut records = Self::default();
-        for one in (store.reports(ReportKind::Retention, ALWAYS, MAX_PAGE)).await? {
-            if one.name == LAST_PURGE {
-                records.last_purge = serde_json::from_str(&one.body).ok();
+        for (name, body) in store.read_state(StateKind::Retention).await? {
+            if name == LAST_PURGE {
+                records.last_purge = serde_json::from_str(&body).ok();
             } else {
-                records.all.extend(serde_json::from_str(&one.body).ok());
+                records.all.extend(serde_json::from_str(&body).ok());
             }
         }
         Ok(records)

@@ -3,16 +3,14 @@
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
-use serde::Serialize;
-
 use super::retention::{LAST_PURGE, RENEWAL_INTERVAL, Record, Records, Retention, is_within};
 use super::{Engine, RetainPayloads};
 use crate::clock::Timestamp;
 use crate::error::Result;
 use crate::escaped::Escaped;
 use crate::panics::lock;
-use crate::reports::report;
-use crate::store::operate::{Existing, Report, ReportKind};
+use crate::store::StateKind;
+use crate::store::operate::Existing;
 
 impl Engine {
     /// Whether this bus collects the events that it finishes, in order to erase them.
@@ -22,10 +20,10 @@ impl Engine {
     }
 
     /// Records the settings that the store lacks, and returns the time until the first purge. No error fails `start`,
-    /// because a role that only publishes has no access to the reports.
+    /// because a role that only publishes has no access to the records.
     pub(crate) async fn announce_retention(&self) -> Duration {
         let (now, interval) = (self.now(), self.options.retention.interval);
-        let store = self.store.admin();
+        let store = self.store.state();
         let mut records = match Records::read(store).await {
             Ok(records) => records,
             Err(_) => {
@@ -56,7 +54,7 @@ impl Engine {
 
     /// Writes this bus's records, at most twice per [`RENEWAL_INTERVAL`].
     pub(crate) async fn renew_retention(&self) {
-        let (store, monotonic) = (self.store.admin(), self.clock.monotonic());
+        let (store, monotonic) = (self.store.state(), self.clock.monotonic());
         let last = *lock(&self.retention.renewed_at);
         if last.is_some_and(|at| monotonic.saturating_sub(at) < RENEWAL_INTERVAL / 2) {
             return;
@@ -65,9 +63,13 @@ impl Engine {
             return;
         }
         let written = async {
-            let stored = |one: Record| retention_report(&one.setting.name(), &one);
-            let reports = Vec::from_iter(self.own_records(self.asked_now().await?).map(stored));
-            store.put_reports(&reports, Existing::Replace).await
+            for one in Vec::from_iter(self.own_records(self.asked_now().await?)) {
+                let name: String = one.setting.name();
+                store
+                    .save(StateKind::Retention, &name, &one, Existing::Replace)
+                    .await?;
+            }
+            Result::<()>::Ok(())
         };
         match written.await {
             Ok(()) => *lock(&self.retention.renewed_at) = Some(monotonic),
@@ -79,15 +81,18 @@ impl Engine {
 
     /// Reads the retention that applies now.
     pub(crate) async fn agreed_retention(&self, now: Timestamp) -> Result<Retention> {
-        let mut records = Records::read(self.store.admin()).await?;
+        let mut records = Records::read(self.store.state()).await?;
         Ok(self.agree(&mut records, now))
     }
 
     /// Ignores an error, which only makes the next `start` purge early.
     pub(crate) async fn record_purge(&self, at: Timestamp) {
-        let store = self.store.admin();
-        let reports = [retention_report(LAST_PURGE, &at)];
-        drop(store.put_reports(&reports, Existing::Replace).await);
+        let store = self.store.state();
+        drop(
+            store
+                .save(StateKind::Retention, LAST_PURGE, &at, Existing::Replace)
+                .await,
+        );
     }
 
     fn agree(&self, records: &mut Records, now: Timestamp) -> Retention {
@@ -107,8 +112,4 @@ impl Engine {
                 renewed_at: now,
             })
     }
-}
-
-fn retention_report(name: &str, body: &impl Serialize) -> Report {
-    report(ReportKind::Retention, Timestamp::EPOCH, name, body)
 }

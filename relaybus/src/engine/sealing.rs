@@ -8,15 +8,28 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 
 use super::Engine;
-use crate::envelope::{Envelope, RawPayload, check_storable};
+use crate::envelope::{Envelope, RECEIVED_HEADER, RawPayload, check_storable};
 use crate::error::{BoxError, Error, Result};
 use crate::headers::Headers;
 use crate::panics::panic_text;
 use crate::seal::{SEALED_HEADER, is_sealed};
 use crate::store::{Claimed, ERASED_HEADER, is_erased};
 
+const RECEIVED_MEMBER: &str = r#""relaybus-received":"true""#;
+
 impl Engine {
-    /// Prepares a published or received event for the store.
+    /// Prepares a received event for the store. Its mark is the last header, so that removing it needs no parsing.
+    pub(crate) fn seal_received(&self, event: &mut Envelope) -> Result {
+        self.seal(event)?;
+        let others = event
+            .headers
+            .iter()
+            .filter(|(name, _)| *name != RECEIVED_HEADER);
+        event.headers = Headers::new(others.chain([(RECEIVED_HEADER, "true")]))?;
+        Ok(())
+    }
+
+    /// Prepares a published event for the store.
     pub(crate) fn seal(&self, event: &mut Envelope) -> Result {
         // The markers mean something only beside a string, and a sender must not be able to set them.
         if self.sealer.is_some() || event.payload.as_str().starts_with('"') {
@@ -42,13 +55,17 @@ impl Engine {
         Ok(())
     }
 
-    /// The event with its payload opened, or `None` if it is not sealed.
+    /// The event with its payload opened and without the store's markers, or `None` if that changes nothing.
     pub(crate) fn opened(&self, event: &Envelope) -> Result<Option<Envelope>> {
         if is_erased(event) {
             return Err(Error::PayloadErased);
         }
+        let unmarked = event.headers.without_last(RECEIVED_MEMBER);
         if !is_sealed(event) {
-            return Ok(None);
+            return Ok(unmarked.map(|headers| Envelope {
+                headers,
+                ..event.clone()
+            }));
         }
         let sealer = self.sealer.as_ref().ok_or_else(|| Error::Seal {
             message: "the payload is sealed, but this bus has no sealer: call `.sealer(..)` on the builder of every worker".to_owned(),
@@ -69,7 +86,7 @@ impl Engine {
         })?;
         let mut opened = event.clone();
         opened.payload = RawPayload::stored(payload);
-        opened.headers = without_markers(&event.headers)?;
+        opened.headers = without_markers(unmarked.as_ref().unwrap_or(&event.headers))?;
         Ok(Some(opened))
     }
 

@@ -5,11 +5,12 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, PoisonError, RwLock};
 
 use super::handlers::Handlers;
-use crate::error::Result;
+use crate::error::{Error, Result};
+use crate::escaped::Escaped;
 use crate::event::EventType;
 use crate::handler_id::HandlerId;
-use crate::store::AnyStore;
 use crate::store::subscriptions::{Subscription, Versioned};
+use crate::store::{AnyStore, Watchers};
 
 /// Where an event comes from. Routes get published events only, so that no event returns to its broker.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -25,6 +26,10 @@ pub(crate) struct Subscribers {
     /// Held during a reload, so that concurrent publishers share one.
     reloading: tokio::sync::Mutex<()>,
     reloads_started: AtomicU64,
+    /// The subscriptions of the bus's own handlers that were held at the last reload.
+    held: RwLock<Arc<[Subscription]>>,
+    /// Notified when one of those has got a mark, after none had one.
+    pub(crate) marked: tokio::sync::Notify,
 }
 
 /// The subscriptions at one version.
@@ -47,8 +52,32 @@ impl Subscribers {
         known.unwrap_or_else(PoisonError::into_inner).clone()
     }
 
-    /// Returns subscriptions that were read from the store after this call began.
-    pub(crate) async fn reload(&self, store: &AnyStore, own: &Handlers) -> Result<Arc<Known>> {
+    pub(crate) fn held(&self) -> Arc<[Subscription]> {
+        let held = self.held.read();
+        held.unwrap_or_else(PoisonError::into_inner).clone()
+    }
+
+    pub(crate) fn is_marked(&self) -> bool {
+        self.held().iter().any(|one| one.details.mark.is_some())
+    }
+
+    /// Fails if a handler is held until an operator or its code says whether it needs past events.
+    pub(crate) fn require_answers(&self) -> Result {
+        self.held()
+            .iter()
+            .find_map(question)
+            .map_or(Ok(()), |text| Err(Error::configuration(text)))
+    }
+
+    /// Returns subscriptions that were read from the store after this call began. `holds` is false for a bus that ignores
+    /// marks, and `dispatchers` are woken when a hold ends.
+    pub(crate) async fn reload(
+        &self,
+        store: &AnyStore,
+        own: &Handlers,
+        holds: bool,
+        dispatchers: &Watchers,
+    ) -> Result<Arc<Known>> {
         let store = store.subscriptions();
         let started_before = self.reloads_started.load(Ordering::SeqCst);
         let _reloading = self.reloading.lock().await;
@@ -59,7 +88,37 @@ impl Subscribers {
         let reload = self.reloads_started.fetch_add(1, Ordering::SeqCst) + 1;
         // The version comes first: a list that is newer than its version is merely reloaded once more.
         let version = store.version().await?;
-        Ok(self.store(reload, (version, store.subscriptions().await?), own))
+        let all: Vec<Subscription> = store.subscriptions().await?;
+        let is_held =
+            |one: &&Subscription| holds && one.is_held() && own.by_id.contains_key(&one.handler);
+        self.hold(all.iter().filter(is_held).cloned().collect(), dispatchers);
+        Ok(self.store(reload, (version, all), own))
+    }
+
+    fn hold(&self, held: Arc<[Subscription]>, dispatchers: &Watchers) {
+        let (earlier, was_marked) = (self.held(), self.is_marked());
+        *self.held.write().unwrap_or_else(PoisonError::into_inner) = held.clone();
+        let was_asked = |one: &Subscription| {
+            earlier
+                .iter()
+                .any(|was| was.is_same(one) && was.needs_answer())
+        };
+        for text in held
+            .iter()
+            .filter(|one| !was_asked(one))
+            .filter_map(question)
+        {
+            tracing::error!("{}", Escaped(&text));
+        }
+        if earlier
+            .iter()
+            .any(|was| !held.iter().any(|one| one.is_same(was)))
+        {
+            dispatchers.wake();
+        }
+        if !was_marked && self.is_marked() {
+            self.marked.notify_one();
+        }
     }
 
     /// Caches subscriptions that a publisher has read. They may be older than the cached ones, which costs another reload.
@@ -115,6 +174,24 @@ impl Known {
         let handlers = names.iter().flat_map(of_name).map(|one| &one.handler);
         handlers.filter(|handler| !handler.is_route())
     }
+}
+
+/// What a subscription that needs an answer asks.
+fn question(subscription: &Subscription) -> Option<String> {
+    let left = subscription
+        .details
+        .left
+        .as_ref()
+        .filter(|left| left.needs_answer)?;
+    let (handler, event_type) = (&subscription.handler, &subscription.event_type);
+    let in_code: &str = match handler.is_route() {
+        true => "",
+        false => ", or give the handler `backfill = \"all\"`, a period or `backfill = \"none\"`",
+    };
+    Some(format!(
+        "`{handler}` is new and runs nothing yet, because events of type `{event_type}` have had no handler since {}: run `relaybus backfill {handler}` to deliver its past events or `relaybus backfill {handler} --none` to skip them{in_code}",
+        left.oldest_at
+    ))
 }
 
 fn own_handlers(own: &Handlers, event_type: &EventType, origin: Origin) -> Arc<[HandlerId]> {

@@ -79,6 +79,7 @@ impl State {
             event,
             key,
             lane,
+            commit: self.last_position,
             stored_at: staged.now,
             due_at: staged.due_at,
             completed_at: None,

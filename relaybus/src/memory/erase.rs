@@ -51,7 +51,11 @@ impl State {
     pub(super) fn unerased_events(&self, after: Option<&str>) -> Page<EventId> {
         let from: i64 = after.and_then(|text| text.parse().ok()).unwrap_or(0);
         let mut rows = self.events.range(from..);
-        let events = rows.by_ref().take(PAGE).map(|(_, row)| &row.event);
+        let delivered = rows
+            .by_ref()
+            .take(PAGE)
+            .filter(|(_, row)| !row.handlers.is_empty());
+        let events = delivered.map(|(_, row)| &row.event);
         let unerased = events.filter(|event| event.headers.as_json() != ERASED_HEADERS);
         let items = unerased.map(|event| event.id.clone()).collect();
         let next = rows.next().map(|(position, _)| position.to_string());

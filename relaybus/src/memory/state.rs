@@ -19,7 +19,7 @@ use crate::handler_id::HandlerId;
 use crate::store::operate::{ErrorId, Failure, Pause, PauseTarget, Record, ReportKind};
 use crate::store::queues::QueueId;
 use crate::store::subscriptions::Subscription;
-use crate::store::{AfterCrash, PauseSet, RateLimits, lane_of};
+use crate::store::{AfterCrash, PauseSet, RateLimits, StateKind, lane_of};
 
 /// Where a delivery is: the queue of its handler and the position of its event.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
@@ -73,6 +73,8 @@ pub(super) struct EventRow {
     /// The key in whose order its deliveries are.
     pub(super) key: Option<OrderingKey>,
     pub(super) lane: u8,
+    /// The position at which it was stored, before any join.
+    pub(super) commit: i64,
     pub(super) stored_at: Timestamp,
     /// When its first deliveries became due. This is later than `stored_at` for a delayed event.
     pub(super) due_at: Timestamp,
@@ -311,6 +313,7 @@ pub(super) struct State {
     pub(super) rate_limits: RateLimits,
     /// The records of actions, by the names of their plans.
     pub(super) records: HashMap<String, Record>,
+    pub(super) durable: BTreeMap<StateKind, BTreeMap<String, String>>,
     pub(super) reports: BTreeMap<(ReportKind, Timestamp, String), String>,
     pub(super) subscriptions: Vec<Subscription>,
     pub(super) subscriptions_version: i64,

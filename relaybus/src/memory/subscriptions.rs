@@ -1,17 +1,16 @@
 //! Durable subscriptions in the in-memory store.
 //!
 //! An append checks the version under the store's mutex. A transaction holds no lock between its append and its commit,
-//! so it is listed as open during that time, and a registration waits for it.
+//! so it is listed as open during that time, and a catch-up waits for it.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use super::MemoryParts;
 use super::state::{EventRow, State};
-use crate::clock::Timestamp;
 use crate::error::{Error, Result};
 use crate::store::AppendBatch;
 use crate::store::operate::{Answer, Page, invalid_cursor};
-use crate::store::subscriptions::{EventSummary, Subscription, SubscriptionStore};
+use crate::store::subscriptions::{Decide, EventSummary, Scan, Subscription, SubscriptionStore};
 
 /// The numbers of the open transactions that have appended events. It has its own mutex, because a transaction can be
 /// dropped while the store's mutex is held.
@@ -55,8 +54,8 @@ impl State {
         let queues = row.handlers.iter();
         let handlers = queues.map(|&queue| self.queues[queue].handler.clone());
         let (id, event_type) = (row.event.id.clone(), row.event.event_type.clone());
-        EventSummary::new(id, event_type, row.stored_at, handlers.collect())
-            .with_headers(Some(row.event.headers.as_json()))
+        let headers = Some(row.event.headers.as_json());
+        EventSummary::new(id, event_type, row.stored_at, handlers.collect(), headers)
     }
 }
 
@@ -69,24 +68,26 @@ impl SubscriptionStore for MemoryParts {
         self.answer(|state| Ok(state.subscriptions.clone()))
     }
 
-    fn add_subscriptions<'a>(&'a self, subscriptions: &'a [Subscription]) -> Answer<'a, ()> {
+    fn change_subscriptions<'a>(&'a self, decide: Decide<'a>) -> Answer<'a, ()> {
         self.answer(move |state| {
-            for new in subscriptions {
-                if !state.subscriptions.iter().any(|stored| stored.is_same(new)) {
-                    let mut new = new.clone();
-                    new.is_ready = false;
-                    state.subscriptions.push(new);
-                }
+            let decision = decide(
+                state.subscriptions.clone(),
+                &state.last_position.to_string(),
+            );
+            for new in decision.changed {
+                state.subscriptions.retain(|stored| !stored.is_same(&new));
+                state.subscriptions.push(new);
             }
+            state.subscriptions_version += i64::from(decision.concerns_publishers);
             Ok(())
         })
     }
 
-    fn confirm_subscriptions<'a>(&'a self, subscriptions: &'a [Subscription]) -> Answer<'a, ()> {
+    fn renew_subscriptions<'a>(&'a self, subscriptions: &'a [Subscription]) -> Answer<'a, ()> {
         self.answer(move |state| {
             for stored in &mut state.subscriptions {
                 if let Some(seen) = subscriptions.iter().find(|seen| seen.is_same(stored)) {
-                    (stored.is_ready, stored.seen_at) = (true, seen.seen_at);
+                    stored.seen_at = seen.seen_at;
                 }
             }
             Ok(())
@@ -119,29 +120,32 @@ impl SubscriptionStore for MemoryParts {
 
     fn scan_events<'a>(
         &'a self,
-        since: Option<Timestamp>,
+        scan: Scan<'a>,
         after: Option<&'a str>,
         limit: usize,
     ) -> Answer<'a, Page<EventSummary>> {
         self.answer(move |state| {
             let parse = |text: &str| text.parse().map_err(|_| invalid_cursor(text));
-            let after: i64 = after.map_or(Ok(0), parse)?;
-            let rest = state.events.range(after.saturating_add(1)..);
-            let mut rest = rest.filter(|(_, row)| Some(row.stored_at) >= since);
+            let mark: i64 = match scan {
+                Scan::CommittedAfter(commits) => parse(commits)?,
+                _ => 0,
+            };
+            let is_selected = |row: &&EventRow| match scan {
+                Scan::Waiting(types) => {
+                    row.handlers.is_empty() && types.contains(&row.event.event_type)
+                }
+                Scan::Since(since) => row.stored_at >= since,
+                Scan::All | Scan::CommittedAfter(_) => row.commit > mark,
+            };
+            let after: i64 = after.map_or(Ok(mark), parse)?;
+            let mut rest = state.events.range(after.saturating_add(1)..);
             let page: Vec<(&i64, &EventRow)> = rest.by_ref().take(limit.max(1)).collect();
             let last = rest.next().and(page.last());
+            let selected = page.iter().map(|(_, row)| *row).filter(is_selected);
             Ok(Page {
                 next: last.map(|(position, _)| position.to_string()),
-                items: page.iter().map(|(_, row)| state.summary(row)).collect(),
+                items: selected.map(|row| state.summary(row)).collect(),
             })
-        })
-    }
-
-    fn recent_events(&self, since: Timestamp, limit: usize) -> Answer<'_, Vec<EventSummary>> {
-        self.answer(move |state| {
-            let newest = state.events.values().rev().take(limit);
-            let recent = newest.filter(|row| row.stored_at >= since);
-            Ok(recent.map(|row| state.summary(row)).collect())
         })
     }
 }

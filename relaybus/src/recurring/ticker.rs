@@ -18,8 +18,9 @@ use crate::escaped::Escaped;
 use crate::observe::Stage;
 use crate::panics::{guarded_sync, lock};
 use crate::publish::{Draft, Publish};
-use crate::reports::{self, MINUTE, RecurringSchedule};
-use crate::store::operate::{AdminStore, Existing, Report, ReportKind};
+use crate::reports::{MINUTE, RecurringSchedule};
+use crate::store::StateKind;
+use crate::store::operate::Existing;
 
 /// A running bus checks every minute, so a longer gap than this means an outage or a jump of the clock.
 const GAP: Duration = Duration::from_secs(120);
@@ -63,7 +64,6 @@ impl Ticker {
 
     /// Makes the first check. If that fails, the bus starts anyway and [`Ticker::run`] retries.
     pub(crate) async fn start(&self) -> Result {
-        self.store();
         let _ = self.check().await;
         Ok(())
     }
@@ -155,7 +155,7 @@ impl Ticker {
     async fn resume(&self, progress: &mut Progress, now: Timestamp) -> Result<Timestamp> {
         let built_at: Timestamp = now.before(self.engine.clock.now().since(self.built_at));
         let Recurring { name, cron, .. } = &self.schedule;
-        let read = async { RecurringSchedule::all(self.store()).await };
+        let read = async { RecurringSchedule::all(self.engine.store.state()).await };
         let stored = self.rows.lock().await.take(name, now, read).await?;
         // A hidden row with another expression belongs to a removed schedule whose name is being reused.
         let row = stored
@@ -253,11 +253,7 @@ impl Ticker {
             next_tick: cron.next_after(checked_at),
             checked_at,
         };
-        let report: Report = reports::report(ReportKind::Recurring, Timestamp::EPOCH, name, &row);
-        self.store().put_reports(&[report], existing).await
-    }
-
-    fn store(&self) -> &dyn AdminStore {
-        self.engine.store.admin()
+        let store = self.engine.store.state();
+        store.save(StateKind::Recurring, name, &row, existing).await
     }
 }

@@ -15,4 +15,6 @@ pub enum Backfill {
     Last(Duration),
     /// All stored events.
     All,
+    /// No past event, not even one that is waiting for its type's first handler.
+    None,
 }

@@ -23,8 +23,6 @@ pub use figure::{Figure, Histogram};
 pub(crate) use merge::{by_step, compact, purge, retire};
 pub(crate) use meter::Meter;
 pub use recurring::RecurringSchedule;
-pub(crate) use stored::{
-    ALWAYS, HOUR, INTERVAL, KEPT, MINUTE, figures, floor, read, recent_workers, report,
-};
-pub use worker::{HandlerPolicy, HandlerReport, LongRun, MissedEvents, VersionMark, WorkerReport};
+pub(crate) use stored::{ALWAYS, HOUR, INTERVAL, KEPT, MINUTE, figures, floor, read, report};
+pub use worker::{HandlerPolicy, HandlerReport, LongRun, VersionMark, WorkerReport};
 pub(crate) use worker::{LONG_RUNS, Reading, session_owner, worker_of};

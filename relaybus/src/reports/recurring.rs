@@ -2,11 +2,11 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::stored::{ALL_ROWS, ALWAYS, HOUR, MINUTE, read};
+use super::stored::{HOUR, MINUTE};
 use crate::clock::Timestamp;
 use crate::error::Result;
 use crate::event::EventType;
-use crate::store::operate::{AdminStore, ReportKind};
+use crate::store::{StateKind, StateStore};
 
 /// The schedule of a recurring event, as recorded by the bus that checked it last.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -41,9 +41,10 @@ impl RecurringSchedule {
         now.since(self.checked_at) > 30 * 24 * HOUR
     }
 
-    pub(crate) async fn all(store: &dyn AdminStore) -> Result<Vec<Self>> {
-        let rows: Vec<(Timestamp, Self)> =
-            read(store, ReportKind::Recurring, ALWAYS, ALL_ROWS).await?;
-        Ok(rows.into_iter().map(|(_, row)| row).collect())
+    pub(crate) async fn all(store: &dyn StateStore) -> Result<Vec<Self>> {
+        let rows = store.read_state(StateKind::Recurring).await?.into_iter();
+        Ok(rows
+            .filter_map(|(_, body)| serde_json::from_str(&body).ok())
+            .collect())
     }
 }

@@ -7,10 +7,8 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use super::figure::ByHandler;
-use super::worker::WorkerReport;
 use crate::clock::Timestamp;
 use crate::error::Result;
-use crate::store::DEFAULT_PAGE;
 use crate::store::operate::{AdminStore, Report, ReportKind};
 use crate::text::ascii_json;
 
@@ -55,13 +53,6 @@ pub(crate) async fn read<T: DeserializeOwned>(
         .iter()
         .filter_map(|report| Some((report.at, serde_json::from_str(&report.body).ok()?)))
         .collect())
-}
-
-/// The latest reports of running workers, and those of the workers that ended last.
-pub(crate) async fn recent_workers(store: &dyn AdminStore) -> Result<Vec<WorkerReport>> {
-    let mut workers = read(store, ReportKind::Worker, ALWAYS, DEFAULT_PAGE).await?;
-    workers.extend(read(store, ReportKind::EndedWorker, ALWAYS, DEFAULT_PAGE).await?);
-    Ok(workers.into_iter().map(|(_, worker)| worker).collect())
 }
 
 pub(crate) async fn figures(

@@ -65,6 +65,10 @@ impl AnyStore {
         &*self.parts.subscriptions
     }
 
+    pub(crate) fn state(&self) -> &dyn super::StateStore {
+        &*self.parts.state
+    }
+
     pub(crate) fn admin(&self) -> &dyn AdminStore {
         &*self.parts.admin
     }

@@ -107,13 +107,10 @@ impl TypeRef {
         (self.name)()
     }
 
-    /// The crate that defines the type, or a tuple's first type.
-    pub(crate) fn crate_name(&self) -> &'static str {
-        self.name()
-            .trim_start_matches('(')
-            .split("::")
-            .next()
-            .unwrap_or_default()
+    /// The path of a tuple's first type, without its generic arguments.
+    pub(crate) fn first_path(&self) -> &'static str {
+        let mut parts = self.name().trim_start_matches('(').split(['<', ',']);
+        parts.next().unwrap_or_default()
     }
 
     /// The name without module paths, which are often private.

@@ -118,7 +118,6 @@
 
 mod admin;
 mod alarm;
-mod announce;
 mod any;
 mod append;
 mod claim;
@@ -138,6 +137,8 @@ pub mod queues;
 mod session_waker;
 mod settle;
 mod share;
+mod state;
+pub(crate) mod subscription_details;
 pub mod subscriptions;
 pub mod timers;
 mod transaction;
@@ -149,7 +150,6 @@ pub use admin::{
     Requeued, Statistics,
 };
 pub use alarm::{ALARM_TIME, LeaseAlarm};
-pub(crate) use announce::{announce, announce_within};
 pub use any::{AnyFamily, AnyStore, AnyTransaction};
 pub use append::{AppendBatch, AppendOutcome, Appended, NewEvent};
 pub use claim::{ClaimRequest, Claimed, HandlerLoad, HandlerSlots, Run, Turn, TurnRequest};
@@ -174,6 +174,7 @@ pub use session_waker::SessionWaker;
 pub use settle::{Completed, RunPart, Settled, Settlement, Verdict};
 pub use share::Share;
 pub(crate) use share::Sharer;
+pub use state::{StateKind, StateStore};
 pub use transaction::{
     CommitError, IsolationLevel, LeftSavepoint, StoreTransaction, TransactionOptions,
 };

@@ -8,8 +8,8 @@ use super::subscriptions::SubscriptionStore;
 use super::timers::{StoredTimer, TimerQuery};
 use super::{
     AppendBatch, Appended, Capabilities, Database, DeliveryId, EraseRequest, Lease, LeaseState,
-    PurgeRequest, Purged, Requeued, SessionRequest, Settled, Settlement, Share, Statistics,
-    StoreFault, Turn, TurnRequest, TypeRef, WakeUp, WatchGuard,
+    PurgeRequest, Purged, Requeued, SessionRequest, Settled, Settlement, Share, StateStore,
+    Statistics, StoreFault, Turn, TurnRequest, TypeRef, WakeUp, WatchGuard,
 };
 use crate::clock::Timestamp;
 use crate::event::EventId;
@@ -28,6 +28,8 @@ pub struct Parts {
     pub retention: Arc<dyn RetentionStore>,
     /// Reads and changes the durable subscriptions.
     pub subscriptions: Arc<dyn SubscriptionStore>,
+    /// Keeps retention settings, schedules and the transports' positions.
+    pub state: Arc<dyn StateStore>,
     /// Runs admin queries and actions, and keeps the workers' reports.
     pub admin: Arc<dyn AdminStore>,
     /// Counts the buses that use the store and its clones. A stopping bus closes the store only if no other bus still uses
@@ -43,6 +45,7 @@ impl Parts {
         outbox: Arc<dyn Outbox>,
         retention: Arc<dyn RetentionStore>,
         subscriptions: Arc<dyn SubscriptionStore>,
+        state: Arc<dyn StateStore>,
         admin: Arc<dyn AdminStore>,
     ) -> Self {
         Self {
@@ -50,6 +53,7 @@ impl Parts {
             outbox,
             retention,
             subscriptions,
+            state,
             admin,
             share: None,
         }
@@ -248,7 +252,7 @@ pub trait RetentionStore: Send + Sync {
     /// result as a requeue after the call.
     fn erase_payloads<'a>(&'a self, request: &'a EraseRequest<'a>) -> Answer<'a, u64>;
 
-    /// Returns one page of the events that have not been erased, in any stable order. `after` is `None` for the first
+    /// Returns one page of the events that have had a delivery and have not been erased, in any stable order. `after` is `None` for the first
     /// page, or the cursor of the previous one. Each call reads a bounded number of events.
     fn unerased_events<'a>(&'a self, after: Option<&'a str>) -> Answer<'a, Page<EventId>>;
 }

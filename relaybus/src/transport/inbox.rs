@@ -33,7 +33,7 @@ pub trait Receive: fmt::Debug + Send + Sync + 'static {
     /// Reports a message that could not be decoded as an event.
     fn invalid(&self, transport: &str, destination: &str, reason: &str);
 
-    /// Whether events of this type would be ignored, as described for [`Inbox::ignores`]. Defaults to false.
+    /// Whether undecodable messages of this type are ignored, as described for [`Inbox::ignores`]. Defaults to false.
     fn ignores<'a>(&'a self, _event_type: &'a EventType) -> BoxFuture<'a, Result<bool>> {
         Box::pin(std::future::ready(Ok(false)))
     }
@@ -69,12 +69,12 @@ impl Received {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ReceiveOutcome {
     /// The event was stored, with one delivery for each handler of this bus and each subscribed handler. An event that has
-    /// no handler is stored too if another version of its type has one, or if the service has no handler yet.
+    /// no handler is stored too.
     Accepted,
     /// An event with this source and id was already stored.
     Duplicate,
-    /// No handler of this bus, no subscription and no running worker of this service takes this event type, so the
-    /// event was not stored.
+    /// The event was not stored, because its type has no handler and the bus
+    /// [drops such messages](crate::bus::RelayBusBuilder::drop_unhandled_messages).
     Ignored,
 }
 
@@ -122,7 +122,7 @@ impl Inbox {
         answer.unwrap_or(Ok(ReceiveOutcome::Ignored))
     }
 
-    /// Returns whether the inbox would ignore an event of this type, because no handler takes any version of it. A transport
+    /// Returns whether the service has handlers, but none for any version of this type. A transport
     /// acknowledges an undecodable message of such a type instead of dead-lettering it.
     ///
     /// # Errors

@@ -8,19 +8,24 @@
 //!
 //! A publish checks the version before its write and again after it, because the write may have stalled. If the second
 //! check fails, the bus adds the missing deliveries before the publish returns.
+//!
+//! Without the privilege `inprog`, a catch-up cannot see another database user's transactions. So each process records its
+//! user before it first reads the version, in `keys`, which a publisher may write: `{ _id: { user: <name@database> } }`.
 
 use std::sync::{Arc, Mutex, Weak};
 use std::time::{Duration, Instant};
 
-use mongodb::bson::{doc, oid::ObjectId};
+use mongodb::bson::{Bson, Document, doc, oid::ObjectId};
 use relaybus::Result;
 use relaybus::store::{AppendBatch, stable_hash};
+use tokio::sync::OnceCell;
 
 use crate::background::{detach, elapsed_since, instant, sleep};
-use crate::mongodb::connection::server::retry_read;
+use crate::mongodb::connection::commands::Query;
+use crate::mongodb::connection::server::{TIMEOUT, retry_read};
 use crate::mongodb::connection::{Connections, lock};
 use crate::mongodb::encoding::documents::number_at;
-use crate::mongodb::error::meta_error;
+use crate::mongodb::error::{UNAUTHORIZED, code_in, meta_error};
 
 const LIFETIME: Duration = Duration::from_secs(2);
 /// A process that changes the subscriptions waits until every publisher's cached version of them has expired. It waits
@@ -37,6 +42,8 @@ const ID: &str = "subscriptions";
 pub(crate) struct SubscriptionsVersion {
     connections: Arc<Connections>,
     state: Mutex<State>,
+    /// The `_id` under which this process has recorded its database user. It is `None` without authentication.
+    user: OnceCell<Option<Bson>>,
 }
 
 #[derive(Debug, Default)]
@@ -50,7 +57,11 @@ struct State {
 impl SubscriptionsVersion {
     pub(crate) fn new(connections: Arc<Connections>) -> Arc<Self> {
         let state = Mutex::default();
-        Arc::new(Self { connections, state })
+        Arc::new(Self {
+            connections,
+            state,
+            user: OnceCell::new(),
+        })
     }
 
     /// Whether the batch's handlers were chosen from the current version of the subscriptions. Uses the cached version
@@ -73,7 +84,50 @@ impl SubscriptionsVersion {
     }
 
     pub(crate) async fn read(&self) -> Result<i64> {
+        self.user().await?;
         retry_read(|| self.read_once()).await
+    }
+
+    async fn user(&self) -> Result<&Option<Bson>> {
+        let record = || Box::pin(retry_read(|| self.record_user()));
+        self.user.get_or_try_init(record).await
+    }
+
+    async fn record_user(&self) -> Result<Option<Bson>> {
+        let (connections, operation) = (&self.connections, "record the database user");
+        let asked = connections
+            .command(doc! { "connectionStatus": 1 })
+            .into_future();
+        let status: Document = connections.call(operation, TIMEOUT, asked).await?;
+        let Some(id) = user_in(&status) else {
+            return Ok(None);
+        };
+        let mut commands = connections.commands(operation);
+        let recorded = async {
+            if commands
+                .by_ids(connections.keys(), vec![id.clone()], doc! {})
+                .await?
+                .is_empty()
+            {
+                let upsert = doc! { "q": { "_id": &id }, "u": {}, "upsert": true };
+                commands
+                    .write_all("update", connections.keys(), vec![upsert])
+                    .await?;
+            }
+            Ok(())
+        };
+        match recorded.await {
+            Err(error) if code_in(&error) != Some(UNAUTHORIZED) => Err(error),
+            _ => Ok(Some(id)),
+        }
+    }
+
+    /// Whether a process has used the store as another database user than this one's.
+    pub(crate) async fn has_other_users(&self) -> Result<bool> {
+        let others = doc! { "_id": { "$type": "object", "$ne": self.user().await? } };
+        let query = Query::on(self.connections.keys(), others).then(doc! { "$limit": 1 });
+        let mut commands = self.connections.commands("read the database users");
+        Ok(!commands.fetch(vec![query]).await?.is_empty())
     }
 
     async fn read_once(&self) -> Result<i64> {
@@ -91,12 +145,8 @@ impl SubscriptionsVersion {
     }
 
     /// Changes the version of the durable subscriptions, then waits until every publisher's cached version has expired.
-    /// The new version is random, so that a database restored from a backup is unlikely to repeat a version that a
-    /// publisher has cached.
     pub(crate) async fn advance(&self) -> Result {
-        let version = (stable_hash(&ObjectId::new().to_hex()) | 1).cast_signed();
-        let update =
-            doc! { "q": { "_id": ID }, "u": { "$set": { "version": version } }, "upsert": true };
+        let update: Document = Self::update(true);
         let mut commands = self.connections.commands("change the subscriptions");
         commands
             .write_all("update", self.connections.meta(), vec![update])
@@ -104,6 +154,28 @@ impl SubscriptionsVersion {
         sleep(LIFETIME + MARGIN).await;
         Ok(())
     }
+
+    /// The statement that writes the version's document, on which concurrent changes of the subscriptions conflict. A new
+    /// version is random, so that a database restored from a backup is unlikely to repeat one that a publisher has cached.
+    pub(crate) fn update(advances: bool) -> Document {
+        let random: i64 = (stable_hash(&ObjectId::new().to_hex()) | 1).cast_signed();
+        let field: &str = if advances { "version" } else { "lock" };
+        doc! { "q": { "_id": ID }, "u": { "$set": { field: random } }, "upsert": true }
+    }
+}
+
+fn user_in(status: &Document) -> Option<Bson> {
+    let users = status
+        .get_document("authInfo")
+        .ok()?
+        .get_array("authenticatedUsers");
+    let user: &Document = users.ok()?.first()?.as_document()?;
+    let name = format!(
+        "{}@{}",
+        user.get_str("user").ok()?,
+        user.get_str("db").ok()?
+    );
+    Some(doc! { "user": name }.into())
 }
 
 async fn renew(version: Weak<SubscriptionsVersion>) {

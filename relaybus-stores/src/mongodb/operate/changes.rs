@@ -103,7 +103,7 @@ impl Operator {
             let Some(event) = row.event_id.filter(|_| accepts) else {
                 continue;
             };
-            let due_at = row.delayed_until.map_or(now, |due_at| due_at.max(now));
+            let due_at = row.delayed_until.unwrap_or(now);
             let bucket = i32::from(bucket_of(lane(
                 &event,
                 row.key.as_ref().or(row.unordered_key.as_ref()),

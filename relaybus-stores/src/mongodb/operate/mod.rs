@@ -36,6 +36,7 @@ mod page;
 mod pauses;
 mod queues;
 mod reports;
+mod scan;
 mod sessions;
 mod step;
 mod subscriptions;
@@ -275,7 +276,10 @@ impl AdminStore for Operator {
     }
 
     fn put_reports<'a>(&'a self, reports: &'a [Report], existing: Existing) -> Answer<'a, ()> {
-        Box::pin(self.write_reports(reports, existing))
+        let rows = reports
+            .iter()
+            .map(|one| (one.kind as i32, one.at, &*one.name, &*one.body));
+        Box::pin(self.write_reports(rows.collect(), existing))
     }
 
     fn reports(
@@ -297,6 +301,6 @@ impl AdminStore for Operator {
         range: Range<Timestamp>,
         name: Option<&'a str>,
     ) -> Answer<'a, ()> {
-        Box::pin(self.remove_reports(kind, range, name))
+        Box::pin(self.remove_reports(kind as i32, range, name))
     }
 }

@@ -1,33 +1,68 @@
 //! The collection `reports`, which stores worker status and the built-in metrics. If two concurrent upserts collide in
-//! its unique index, the server retries one of them, so the store needs no retry of its own.
+//! its unique index, the server retries one of them, so the store needs no retry of its own. The durable
+//! state shares the collection, and has the time `EPOCH`.
 
 use std::ops::Range;
 
 use mongodb::bson::{Document, doc};
-use relaybus::store::operate::{Existing, Report, ReportKind};
+use relaybus::store::operate::{Answer, Existing, Report, ReportKind};
+use relaybus::store::{StateKind, StateStore};
 use relaybus::{Result, clock::Timestamp};
 
 use super::Operator;
 use crate::mongodb::connection::commands::Query;
 use crate::mongodb::encoding::documents::{long, number_at};
 
+const ALWAYS: Range<Timestamp> = Timestamp::EPOCH..Timestamp::MAX;
+
+impl StateStore for Operator {
+    fn read_state(&self, kind: StateKind) -> Answer<'_, Vec<(String, String)>> {
+        self.with_query_permit(async move {
+            let all = Query::on(
+                self.db.connections.reports(),
+                range_filter(kind as i32, ALWAYS),
+            );
+            let found = self.admin_commands().fetch(vec![all]).await?;
+            let texts = found
+                .iter()
+                .filter_map(|one| Some((one.get_str("name").ok()?, one.get_str("body").ok()?)));
+            Ok(texts
+                .map(|(name, body)| (name.into(), body.into()))
+                .collect())
+        })
+    }
+
+    fn write_state<'a>(
+        &'a self,
+        kind: StateKind,
+        name: &'a str,
+        body: Option<&'a str>,
+        existing: Existing,
+    ) -> Answer<'a, ()> {
+        match body {
+            Some(body) => Box::pin(
+                self.write_reports(vec![(kind as i32, Timestamp::EPOCH, name, body)], existing),
+            ),
+            None => Box::pin(self.remove_reports(kind as i32, ALWAYS, Some(name))),
+        }
+    }
+}
+
 impl Operator {
-    pub(super) async fn write_reports(&self, reports: &[Report], existing: Existing) -> Result<()> {
+    /// Each row has a kind, a time, a name and a body.
+    pub(super) async fn write_reports(
+        &self,
+        rows: Vec<(i32, Timestamp, &str, &str)>,
+        existing: Existing,
+    ) -> Result<()> {
         let set = match existing {
             Existing::Replace => "$set",
             Existing::Keep => "$setOnInsert",
         };
-        let mut statements = Vec::new();
-        for Report {
-            kind,
-            at,
-            name,
-            body,
-        } in reports
-        {
-            let filter = doc! { "kind": *kind as i32, "at": at.as_micros(), "name": name };
-            statements.push(doc! { "q": filter, "u": { set: { "body": body } }, "upsert": true });
-        }
+        let statements = Vec::from_iter(rows.into_iter().map(|(kind, at, name, body)| {
+            let filter = doc! { "kind": kind, "at": at.as_micros(), "name": name };
+            doc! { "q": filter, "u": { set: { "body": body } }, "upsert": true }
+        }));
         let mut commands = self.db.connections.commands("write reports");
         commands
             .write_all("update", self.db.connections.reports(), statements)
@@ -41,8 +76,11 @@ impl Operator {
         range: Range<Timestamp>,
         limit: usize,
     ) -> Result<Vec<Report>> {
-        let latest = Query::on(self.db.connections.reports(), range_filter(kind, range))
-            .top(limit.max(1), doc! { "at": -1 });
+        let latest = Query::on(
+            self.db.connections.reports(),
+            range_filter(kind as i32, range),
+        )
+        .top(limit.max(1), doc! { "at": -1 });
         let found = self.admin_commands().fetch(vec![latest]).await?;
         let reports = found.iter().take(limit).filter_map(|report| {
             Some(Report {
@@ -69,7 +107,7 @@ impl Operator {
 
     pub(super) async fn remove_reports(
         &self,
-        kind: ReportKind,
+        kind: i32,
         range: Range<Timestamp>,
         name: Option<&str>,
     ) -> Result<()> {
@@ -86,6 +124,6 @@ impl Operator {
     }
 }
 
-fn range_filter(kind: ReportKind, range: Range<Timestamp>) -> Document {
-    doc! { "kind": kind as i32, "at": { "$gte": range.start.as_micros(), "$lt": range.end.as_micros() } }
+fn range_filter(kind: i32, range: Range<Timestamp>) -> Document {
+    doc! { "kind": kind, "at": { "$gte": range.start.as_micros(), "$lt": range.end.as_micros() } }
 }

@@ -35,7 +35,7 @@ struct Done {
 
 impl Operator {
     pub(super) async fn apply_step(&self, step: &Step) -> Result<Record> {
-        if step.steps_before == 0 {
+        if step.steps_before == 0 && step.is_recorded() {
             // Before an action's first transaction, check that setup has run. Otherwise inserting the audit log entry
             // would create its collection without the unique index that stops a step from being applied twice.
             self.schema.verify().await?;
@@ -59,14 +59,19 @@ impl Operator {
             .connections
             .commands("apply an admin action")
             .inside(&mut transaction);
-        let own = Query::on(self.db.connections.actions(), doc! { "plan": plan });
-        let mut record = record_in(&commands.fetch(vec![own]).await?.pop().unwrap_or_default());
+        let mut record = Record::default();
+        if step.is_recorded() {
+            let own = Query::on(self.db.connections.actions(), doc! { "plan": plan });
+            record = record_in(&commands.fetch(vec![own]).await?.pop().unwrap_or_default());
+        }
         let (mut done, is_next): (Done, bool) = (Done::default(), step.follows(&record));
         if is_next {
             done = self.change(&mut commands, step).boxed().await?;
-            step.add_to(&mut record, done.affected, done.has_more);
         }
-        if is_next || record.number == 0 {
+        if step.is_recorded() && (is_next || record.number == 0) {
+            if is_next {
+                step.add_to(&mut record, done.affected, done.has_more);
+            }
             self.write_record(&mut commands, plan, &mut record).await?;
         }
         if done.wakes {

@@ -1,23 +1,25 @@
 //! Durable subscriptions on MongoDB. [`relaybus::store::subscriptions`] describes the protocol.
 //!
-//! Each subscription is a document in `meta`: `{ _id: { h: <handler>, t: <type> }, ready, seen }`.
-
-use std::time::Duration;
+//! Each subscription is a document in `meta`: `{ _id: { h: <handler>, t: <type> }, ready, seen, details }`. Its mark is a
+//! cluster time: see `scan`.
 
 use futures_util::{FutureExt, TryStreamExt};
 use mongodb::bson::{Bson, Document, RawDocument, doc};
 use mongodb::options::{ReadConcern, ReadPreference, SelectionCriteria};
 use relaybus::event::EventType;
+use relaybus::store::StoreTransaction;
 use relaybus::store::operate::{Answer, Page};
-use relaybus::store::subscriptions::{EventSummary, Subscription, SubscriptionStore};
+use relaybus::store::subscriptions::{Decide, EventSummary, Scan, Subscription, SubscriptionStore};
 use relaybus::{Result, clock::Timestamp, registry::HandlerId};
 
 use super::Operator;
-use super::cursor::IndexRange;
-use crate::mongodb::connection::commands::Query;
+use crate::background::sleep;
+use crate::mongodb::append::subscriptions_version::SubscriptionsVersion;
+use crate::mongodb::connection::commands::{Commands, Query};
 use crate::mongodb::connection::server::TIMEOUT;
-use crate::mongodb::encoding::documents::{Row, number_at};
-use crate::mongodb::error::{UNAUTHORIZED, code_in, meta_error};
+use crate::mongodb::encoding::documents::number_at;
+use crate::mongodb::error::{DUPLICATE, UNAUTHORIZED, can_retry_transaction, code_in, meta_error};
+use crate::mongodb::transaction::Backoff;
 
 const CHANGING: &str = "change the subscriptions";
 const RENEWING: &str = "renew the subscriptions of the worker's handlers";
@@ -29,37 +31,58 @@ impl SubscriptionStore for Operator {
 
     fn subscriptions(&self) -> Answer<'_, Vec<Subscription>> {
         Box::pin(async {
-            let all = Query::on(
-                self.db.connections.meta(),
-                doc! { "_id": { "$type": "object" } },
-            );
             let mut commands = self.db.connections.commands("read the subscriptions");
-            match commands.fetch(vec![all]).await {
-                Ok(found) => Ok(found.iter().filter_map(|one| subscription(one)).collect()),
-                Err(error) => Err(meta_error(self.db.connections.meta(), error)),
+            self.read_subscriptions(&mut commands).await
+        })
+    }
+
+    fn change_subscriptions<'a>(&'a self, decide: Decide<'a>) -> Answer<'a, ()> {
+        Box::pin(async move {
+            let (commits, mut backoff) = (self.next_cluster_time().await?, Backoff::new(TIMEOUT));
+            loop {
+                match self.try_change(decide, &commits).await {
+                    Err(error)
+                        if (can_retry_transaction(&error)
+                            || code_in(&error) == Some(DUPLICATE))
+                            && backoff.wait_after(&error).await => {}
+                    result => return result,
+                }
             }
         })
     }
 
-    fn add_subscriptions<'a>(&'a self, subscriptions: &'a [Subscription]) -> Answer<'a, ()> {
-        self.change_all(CHANGING, "update", subscriptions, |one| {
-            let new = doc! { "$setOnInsert": { "ready": false, "seen": one.seen_at.as_micros() } };
-            doc! { "u": new, "upsert": true }
-        })
-    }
-
-    fn confirm_subscriptions<'a>(&'a self, subscriptions: &'a [Subscription]) -> Answer<'a, ()> {
+    fn renew_subscriptions<'a>(&'a self, subscriptions: &'a [Subscription]) -> Answer<'a, ()> {
         self.change_all(RENEWING, "update", subscriptions, |one| {
-            doc! { "u": { "$set": { "ready": true, "seen": one.seen_at.as_micros() } } }
+            doc! { "q": filter(one), "u": { "$set": { "seen": one.seen_at.as_micros() } } }
         })
     }
 
     fn remove_subscriptions<'a>(&'a self, subscriptions: &'a [Subscription]) -> Answer<'a, ()> {
-        self.change_all(CHANGING, "delete", subscriptions, |_| doc! { "limit": 1 })
+        self.change_all(
+            CHANGING,
+            "delete",
+            subscriptions,
+            |one| doc! { "q": filter(one), "limit": 1 },
+        )
     }
 
     fn advance_version(&self) -> Answer<'_, ()> {
-        self.publisher.subscriptions_version().advance().boxed()
+        Box::pin(async {
+            let version = self.publisher.subscriptions_version();
+            version.advance().await?;
+            let listed = self.all_transactions(true).await;
+            if listed.is_err_and(|error| code_in(&error) == Some(UNAUTHORIZED))
+                && version.has_other_users().await?
+            {
+                let lifetime = self.transaction_lifetime().await;
+                tracing::warn!(
+                    seconds = lifetime.as_secs(),
+                    "a change of subscriptions is waiting until the transactions of other database users must have ended: grant this user `inprog` to avoid the wait"
+                );
+                sleep(lifetime).await;
+            }
+            Ok(())
+        })
     }
 
     fn open_transactions(&self) -> Answer<'_, Vec<String>> {
@@ -84,39 +107,48 @@ impl SubscriptionStore for Operator {
         })
     }
 
-    fn oldest_transaction(&self) -> Answer<'_, Option<Duration>> {
-        Box::pin(async {
-            let open = self.visible_transactions().await?;
-            let micros = open
-                .iter()
-                .try_fold(0, |max, one| Some(one.get_i64("age").ok()?.max(max)));
-            Ok(micros.map(|micros| Duration::from_micros(micros.unsigned_abs())))
-        })
-    }
-
     fn scan_events<'a>(
         &'a self,
-        since: Option<Timestamp>,
+        scan: Scan<'a>,
         after: Option<&'a str>,
         limit: usize,
     ) -> Answer<'a, Page<EventSummary>> {
-        let since = since.map_or(i64::MIN, Timestamp::as_micros);
-        self.with_query_permit(self.summaries(since, 1, after, limit))
-    }
-
-    fn recent_events(&self, since: Timestamp, limit: usize) -> Answer<'_, Vec<EventSummary>> {
-        self.with_query_permit(async move {
-            Ok(self
-                .summaries(since.as_micros(), -1, None, limit)
-                .await?
-                .items)
-        })
+        Box::pin(self.scan(scan, after, limit))
     }
 }
 
 impl Operator {
-    /// Sends an `update` or `delete` command with one statement for each subscription. The closure `statement` builds
-    /// each statement, and this function adds the filter that selects the subscription's document.
+    async fn read_subscriptions(&self, commands: &mut Commands<'_>) -> Result<Vec<Subscription>> {
+        let meta: &str = self.db.connections.meta();
+        let all = Query::on(meta, doc! { "_id": { "$type": "object" } });
+        match commands.fetch(vec![all]).await {
+            Ok(found) => Ok(found.iter().filter_map(|one| subscription(one)).collect()),
+            Err(error) => Err(meta_error(meta, error)),
+        }
+    }
+
+    async fn try_change(&self, decide: Decide<'_>, commits: &str) -> Result {
+        let mut transaction = self.transactions.begin_internal(None).await?;
+        let mut commands = self
+            .db
+            .connections
+            .commands(CHANGING)
+            .inside(&mut transaction);
+        let decision = decide(self.read_subscriptions(&mut commands).await?, commits);
+        if !decision.changed.is_empty() {
+            let mut statements = vec![SubscriptionsVersion::update(decision.concerns_publishers)];
+            statements.extend(decision.changed.iter().map(|one| {
+                let fields = doc! { "ready": one.is_ready, "seen": one.seen_at.as_micros(), "details": one.details() };
+                doc! { "q": filter(one), "u": { "$set": fields }, "upsert": true }
+            }));
+            commands
+                .write_all("update", self.db.connections.meta(), statements)
+                .await?;
+        }
+        Ok(transaction.commit().await?)
+    }
+
+    /// Sends an `update` or `delete` command with one statement for each subscription.
     fn change_all<'a>(
         &'a self,
         operation: &'static str,
@@ -124,13 +156,7 @@ impl Operator {
         subscriptions: &[Subscription],
         statement: impl Fn(&Subscription) -> Document,
     ) -> Answer<'a, ()> {
-        let statements = subscriptions.iter().map(|one| {
-            let mut statement = statement(one);
-            let id = doc! { "h": one.handler.as_str(), "t": one.event_type.as_str() };
-            statement.insert("q", doc! { "_id": id });
-            statement
-        });
-        let statements: Vec<Document> = statements.collect();
+        let statements: Vec<Document> = subscriptions.iter().map(statement).collect();
         Box::pin(async move {
             let mut commands = self.db.connections.commands(operation);
             commands
@@ -150,14 +176,14 @@ impl Operator {
         }
     }
 
-    /// Describes each open transaction, in all databases. Registering a subscription waits for these transactions,
+    /// Describes each open transaction, in all databases. A catch-up waits for these transactions,
     /// because they may publish events that have no delivery for the newly subscribed handler. The server does not
     /// report what an idle transaction has written, so the list cannot be narrowed to publishers.
     async fn all_transactions(&self, all_users: bool) -> Result<Vec<Document>> {
         let pipeline = [
             doc! { "$currentOp": { "allUsers": all_users, "idleSessions": true } },
             doc! { "$match": { "transaction": { "$exists": true } } },
-            doc! { "$project": { "session": "$lsid.id", "number": "$transaction.parameters.txnNumber", "age": { "$toLong": "$transaction.timeOpenMicros" } } },
+            doc! { "$project": { "session": "$lsid.id", "number": "$transaction.parameters.txnNumber" } },
         ];
         let admin = self.db.connections.database().client().database("admin");
         let listed = async {
@@ -174,45 +200,19 @@ impl Operator {
             .call("list the open transactions", TIMEOUT, listed.boxed())
             .await
     }
+}
 
-    /// Returns a page of the events that were stored at or after `since`. `direction` is 1 for oldest first, and -1 for
-    /// newest first.
-    async fn summaries(
-        &self,
-        since: i64,
-        direction: i64,
-        after: Option<&str>,
-        limit: usize,
-    ) -> Result<Page<EventSummary>> {
-        let by_age = IndexRange {
-            index: "age",
-            filter: doc! { "at": { "$gte": since } },
-            order: &["at", "n"],
-            direction,
-        };
-        let page = self
-            .page_of(vec![by_age], doc! { "$unset": ["p"] }, after, limit)
-            .await?;
-        Ok(Page {
-            items: page.items.into_iter().filter_map(summary).collect(),
-            next: page.next,
-        })
-    }
+fn filter(subscription: &Subscription) -> Document {
+    doc! { "_id": { "h": subscription.handler.as_str(), "t": subscription.event_type.as_str() } }
 }
 
 fn subscription(document: &RawDocument) -> Option<Subscription> {
     let id = document.get_document("_id").ok()?;
-    let mut subscription = Subscription::new(
+    let subscription = Subscription::new(
         HandlerId::stored(id.get_str("h").ok()?.to_owned()),
         EventType::stored(id.get_str("t").ok()?.to_owned()),
         Timestamp::from_micros(number_at(document, "seen")?),
     );
-    subscription.is_ready = document.get_bool("ready").unwrap_or(false);
-    Some(subscription)
-}
-
-fn summary(row: Row) -> Option<EventSummary> {
-    let event_type = EventType::stored(row.event_type);
-    let event = EventSummary::new(row.event_id?, event_type, row.stored_at?, row.handlers);
-    Some(event.with_headers(row.headers.as_deref()))
+    let is_ready: bool = document.get_bool("ready").unwrap_or(false);
+    Some(subscription.stored(is_ready, document.get_str("details").ok()))
 }

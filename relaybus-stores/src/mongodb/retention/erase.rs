@@ -64,7 +64,7 @@ impl Retention {
         Ok(commands.update(changes.collect()).await? as u64)
     }
 
-    /// Returns a page of the ids of events whose payload is not erased, oldest first. The cursor `after` holds the
+    /// Returns a page of the ids of events that have had a delivery and are not erased, oldest first. The cursor `after` holds the
     /// storage time and the position of the last event examined.
     pub(crate) async fn unerased_page(&self, after: Option<&str>) -> Result<Page<EventId>> {
         let cursor = after.and_then(|text| {
@@ -79,8 +79,7 @@ impl Retention {
             .connections
             .query(filter)
             .top(PAGE, doc! { "at": 1, "n": 1 });
-        let fields =
-            doc! { "at": 1, "n": 1, "erased": { "$eq": ["$hd", { "$literal": ERASED_HEADERS }] } };
+        let fields = doc! { "at": 1, "n": 1, "erased": { "$or": [{ "$eq": ["$hd", { "$literal": ERASED_HEADERS }] }, { "$eq": ["$hs", []] }] } };
         let projected = query.then(doc! { "$project": fields });
         let found = self
             .db

@@ -55,12 +55,11 @@ impl Publisher {
     }
 }
 
-fn subscription(row: &PgRow) -> sqlx::Result<Subscription> {
-    let mut subscription = Subscription::new(
+pub(crate) fn subscription(row: &PgRow) -> sqlx::Result<Subscription> {
+    let subscription = Subscription::new(
         HandlerId::stored(row.try_get("handler")?),
         EventType::stored(row.try_get::<String, _>("type")?),
         decode::time(row, "seen_at")?,
     );
-    subscription.is_ready = row.try_get("ready")?;
-    Ok(subscription)
+    Ok(subscription.stored(row.try_get("ready")?, row.try_get("details")?))
 }

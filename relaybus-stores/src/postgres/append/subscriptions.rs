@@ -89,7 +89,7 @@ impl Publisher {
             .rows_in(
                 handle,
                 &self.db.sql.subscriptions_for_client,
-                &[Int8, Text, Text, Int8, Int8],
+                &[Int8, Text, Text, Int8, Int8, Text],
             )
             .await?;
         let (mut numbers, mut subscriptions) = (HashMap::<HandlerId, i16>::new(), Vec::new());
@@ -100,6 +100,7 @@ impl Publisher {
                 PgValue::Text(Some(event_type)),
                 ready,
                 seen_at,
+                PgValue::Text(details),
             ] = row.as_slice()
             else {
                 return Err(Error::store(
@@ -110,10 +111,9 @@ impl Publisher {
             let handler = HandlerId::stored(name.to_string());
             numbers.extend(i16::try_from(number(Some(id))?).map(|id| (handler.clone(), id)));
             let seen_at = Timestamp::from_micros(number(Some(seen_at))?);
-            let mut subscription =
+            let subscription =
                 Subscription::new(handler, EventType::stored(event_type.to_string()), seen_at);
-            subscription.is_ready = number(Some(ready))? == 1;
-            subscriptions.push(subscription);
+            subscriptions.push(subscription.stored(number(Some(ready))? == 1, details.as_deref()));
         }
         self.db.schema.cache_numbers(&numbers, opened);
         Ok(subscriptions)

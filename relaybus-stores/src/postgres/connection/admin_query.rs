@@ -31,9 +31,6 @@ pub(crate) struct AdminQuery<'a> {
     statement: &'a Statement,
     binds: Binds,
     limit: Duration,
-    /// Additional planner settings. They are applied after [`BY_INDEXES`], which allows only plain index scans, and so
-    /// override it.
-    settings: &'static str,
 }
 
 impl<'a> AdminQuery<'a> {
@@ -43,14 +40,7 @@ impl<'a> AdminQuery<'a> {
             statement,
             binds,
             limit: PAGE_TIMEOUT,
-            settings: "",
         }
-    }
-
-    /// Lets the planner use a BRIN index, which only a bitmap scan can read.
-    pub(crate) fn with_bitmap_scan(self) -> Self {
-        let settings = "; SET LOCAL enable_bitmapscan = on";
-        Self { settings, ..self }
     }
 
     /// Chooses the timeout for `counting`: an exact count may read a whole table, so it gets the long one.
@@ -74,8 +64,8 @@ impl<'a> AdminQuery<'a> {
 
     async fn rows(self, store: &Connections) -> Result<Vec<PgRow>> {
         let permit = acquire_permit(&store.admin_query_permits, self.what).await?;
-        let (millis, settings) = (self.limit.as_millis(), self.settings);
-        let settings = format!("SET LOCAL statement_timeout = {millis}; {BY_INDEXES}{settings}");
+        let millis: u128 = self.limit.as_millis();
+        let settings = format!("SET LOCAL statement_timeout = {millis}; {BY_INDEXES}");
         let mut connection = store.internal(self.what).await?;
         let query = query(self.statement, self.binds).persistent(false);
         let client_timeout = self.limit + SERVER_TIMEOUT;

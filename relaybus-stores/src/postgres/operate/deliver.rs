@@ -36,7 +36,7 @@ pub(super) async fn deliver(
         let text = decode_id(&id).unwrap_or_default();
         lanes.push(i16::from(lane_of(key.unwrap_or(&text))));
         keys.push(sequence.and(key).map(key_hash));
-        due_times.push(delayed_until.map_or(now.into(), |due_at| due_at.max(now.into())));
+        due_times.push(delayed_until.unwrap_or(now.into()));
         sequences.push(sequence);
         ids.push(id);
     }

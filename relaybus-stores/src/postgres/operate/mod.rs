@@ -263,6 +263,6 @@ impl AdminStore for Operator {
         range: Range<Timestamp>,
         name: Option<&'a str>,
     ) -> Answer<'a, ()> {
-        self.answer(reports::delete(self, kind, range, name))
+        self.answer(reports::delete(self, kind as i16, range, name))
     }
 }

@@ -1,8 +1,10 @@
-//! Reads and writes reports: the status and metrics that workers save in the store.
+//! Reads and writes reports: the status and metrics that workers save in the store. The durable state shares their
+//! table, and has the time `EPOCH`.
 
 use std::ops::Range;
 
-use relaybus::store::operate::{Existing, Report, ReportKind};
+use relaybus::store::operate::{Answer, Existing, Report, ReportKind};
+use relaybus::store::{StateKind, StateStore};
 use relaybus::{Result, clock::Timestamp};
 use sqlx::Row;
 
@@ -11,17 +13,44 @@ use crate::postgres::connection::admin_query::AdminQuery;
 use crate::postgres::encoding::args::{Binds, Time};
 use crate::postgres::encoding::decode;
 
+const ALWAYS: Range<Timestamp> = Timestamp::EPOCH..Timestamp::MAX;
+
+impl StateStore for Operator {
+    fn read_state(&self, kind: StateKind) -> Answer<'_, Vec<(String, String)>> {
+        let binds = range_binds(kind as i16, ALWAYS).bind("limit", i64::MAX);
+        let query = AdminQuery::new("read the stored state", &self.db.sql.read_reports, binds);
+        self.answer(query.fetch(&self.db.connections, |row| {
+            Ok((row.try_get("name")?, row.try_get("body")?))
+        }))
+    }
+
+    fn write_state<'a>(
+        &'a self,
+        kind: StateKind,
+        name: &'a str,
+        body: Option<&'a str>,
+        existing: Existing,
+    ) -> Answer<'a, ()> {
+        let Some(body) = body else {
+            return self.answer(delete(self, kind as i16, ALWAYS, Some(name)));
+        };
+        let statement = match existing {
+            Existing::Replace => &self.db.sql.replace_state,
+            Existing::Keep => &self.db.sql.put_state,
+        };
+        let row = (kind as i16, Time::from(Timestamp::EPOCH), name, body);
+        let written =
+            (self.db.connections).fetch("write the stored state", statement, put_binds([row]));
+        self.answer(async { written.await.map(drop) })
+    }
+}
+
 /// Writes reports. Workers call this, so it bypasses `AdminQuery` and does not wait for running admin queries.
 pub(super) async fn put(store: &Operator, reports: &[Report], existing: Existing) -> Result<()> {
-    let (kinds, times, names, bodies): (Vec<_>, Vec<_>, Vec<_>, Vec<_>) = reports
+    let rows = reports
         .iter()
-        .map(|one| (one.kind as i16, Time::from(one.at), &*one.name, &*one.body))
-        .collect();
-    let binds = Binds::default()
-        .bind("kinds", kinds)
-        .bind("times", times)
-        .bind("names", names)
-        .bind("bodies", bodies);
+        .map(|one| (one.kind as i16, Time::from(one.at), &*one.name, &*one.body));
+    let binds = put_binds(rows);
     let statement = match existing {
         Existing::Replace => &store.db.sql.replace_reports,
         Existing::Keep => &store.db.sql.put_reports,
@@ -40,7 +69,7 @@ pub(super) async fn read(
     range: Range<Timestamp>,
     limit: usize,
 ) -> Result<Vec<Report>> {
-    let binds = range_binds(kind, range).bind("limit", rows::bigint(limit));
+    let binds = range_binds(kind as i16, range).bind("limit", rows::bigint(limit));
     let reports = AdminQuery::new("read reports", &store.db.sql.read_reports, binds).fetch(
         &store.db.connections,
         |row| {
@@ -71,7 +100,7 @@ pub(super) async fn time(
 
 pub(super) async fn delete(
     store: &Operator,
-    kind: ReportKind,
+    kind: i16,
     range: Range<Timestamp>,
     name: Option<&str>,
 ) -> Result<()> {
@@ -83,9 +112,19 @@ pub(super) async fn delete(
         .map(drop)
 }
 
-fn range_binds(kind: ReportKind, range: Range<Timestamp>) -> Binds {
+fn put_binds<'a>(rows: impl IntoIterator<Item = (i16, Time, &'a str, &'a str)>) -> Binds {
+    let (kinds, times, names, bodies): (Vec<_>, Vec<_>, Vec<_>, Vec<_>) =
+        rows.into_iter().collect();
     Binds::default()
-        .bind("kind", kind as i16)
+        .bind("kinds", kinds)
+        .bind("times", times)
+        .bind("names", names)
+        .bind("bodies", bodies)
+}
+
+fn range_binds(kind: i16, range: Range<Timestamp>) -> Binds {
+    Binds::default()
+        .bind("kind", kind)
         .bind("from", Time::from(range.start))
         .bind("to", Time::from(range.end))
 }

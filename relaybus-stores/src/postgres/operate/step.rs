@@ -170,6 +170,11 @@ impl<'a> PreparedStep<'a> {
         let settings: &str = self.slack.map_or(BY_INDEXES, |_| PURGING);
         self.connection.run(BEGIN).await?;
         self.connection.set(settings).await?;
+        if !step.is_recorded() {
+            self.apply().await?;
+            self.connection.run("COMMIT").await?;
+            return Ok(Some(Record::default()));
+        }
         self.connection.rows(&sql.open_record, plan()).await?;
         let before = only(self.connection.rows(&sql.lock_record, plan()).await?)?;
         if !self.step.follows(&before) {

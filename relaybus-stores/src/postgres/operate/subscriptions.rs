@@ -3,21 +3,22 @@
 //! A publisher holds a `RowExclusiveLock` on the events table from before it reads the subscriptions version until its
 //! transaction ends. After a change of the subscriptions, `pg_locks` therefore shows every open transaction that may
 //! still publish with the earlier ones.
-
-use std::time::Duration;
+//!
+//! A subscription's mark is a snapshot, and each event has the id of its publishing transaction.
 
 use relaybus::event::{EventId, EventType};
 use relaybus::store::operate::{Answer, Page, invalid_cursor};
-use relaybus::store::subscriptions::{EventSummary, Subscription, SubscriptionStore};
-use relaybus::{Result, clock::Timestamp, registry::HandlerId};
+use relaybus::store::subscriptions::{Decide, EventSummary, Scan, Subscription, SubscriptionStore};
+use relaybus::{Error, Result, registry::HandlerId};
 use sqlx::Row;
 use sqlx::postgres::PgRow;
 
 use super::events::{decode_cursor, encode_cursor};
 use super::{Operator, rows};
+use crate::postgres::append::read_subscriptions::subscription;
 use crate::postgres::connection::admin_query::AdminQuery;
-use crate::postgres::encoding::args::{Binds, Time, decode_id};
-use crate::postgres::encoding::decode;
+use crate::postgres::encoding::args::{Binds, Time, decode_id, key_hash, key_lock_id, query};
+use crate::postgres::encoding::decode::{self, each_row};
 use crate::statements::Statement;
 
 const CHANGING: &str = "change the subscriptions";
@@ -34,12 +35,18 @@ impl SubscriptionStore for Operator {
         self.publisher.read_subscriptions()
     }
 
-    fn add_subscriptions<'a>(&'a self, subscriptions: &'a [Subscription]) -> Answer<'a, ()> {
-        self.answer(self.change_all(CHANGING, &self.db.sql.add_subscriptions, subscriptions))
+    fn change_subscriptions<'a>(&'a self, decide: Decide<'a>) -> Answer<'a, ()> {
+        self.answer(async move {
+            // A sequence is not transactional, so it must not advance before the commit.
+            if self.change(decide).await? {
+                self.advance_version().await?;
+            }
+            Ok(())
+        })
     }
 
-    fn confirm_subscriptions<'a>(&'a self, subscriptions: &'a [Subscription]) -> Answer<'a, ()> {
-        self.answer(self.change_all(RENEWING, &self.db.sql.confirm_subscriptions, subscriptions))
+    fn renew_subscriptions<'a>(&'a self, subscriptions: &'a [Subscription]) -> Answer<'a, ()> {
+        self.answer(self.change_all(RENEWING, &self.db.sql.renew_subscriptions, subscriptions))
     }
 
     fn remove_subscriptions<'a>(&'a self, subscriptions: &'a [Subscription]) -> Answer<'a, ()> {
@@ -91,99 +98,107 @@ impl SubscriptionStore for Operator {
         })
     }
 
-    fn oldest_transaction(&self) -> Answer<'_, Option<Duration>> {
-        self.answer(async {
-            let found = self
-                .publisher
-                .read_all(&self.db.sql.oldest_transaction, |row| {
-                    row.try_get::<Option<f64>, _>(0)
-                })
-                .await?;
-            Ok(found
-                .first()
-                .and_then(|seconds| Duration::try_from_secs_f64((*seconds)?).ok()))
-        })
-    }
-
     fn scan_events<'a>(
         &'a self,
-        since: Option<Timestamp>,
+        scan: Scan<'a>,
         after: Option<&'a str>,
         limit: usize,
     ) -> Answer<'a, Page<EventSummary>> {
-        if let Some(since) = since {
-            return self.answer(self.scan_since(since, after, limit.max(1)));
-        }
         self.answer(async move {
             let after: Vec<u8> = match after {
                 Some(text) => decode_cursor(text).ok_or_else(|| invalid_cursor(text))?,
                 None => Vec::new(),
             };
+            let (mut types, mut since, mut mark) = (None, None, None);
+            match scan {
+                Scan::All => {}
+                Scan::Waiting(all) => {
+                    types = Some(Vec::from_iter(all.iter().map(EventType::as_str)))
+                }
+                Scan::Since(time) => since = Some(Time::from(time)),
+                Scan::CommittedAfter(snapshot) => mark = Some(snapshot),
+            }
             let binds = Binds::default()
                 .bind("after", after)
-                .bind("limit", rows::bigint(limit.max(1)));
-            let found = AdminQuery::new(SCANNING, &self.db.sql.scan_events, binds)
-                .fetch(&self.db.connections, summary)
-                .await?;
-            let last = found.last().filter(|_| found.len() >= limit);
+                .bind("limit", rows::bigint(limit.max(1)))
+                .bind("types", types)
+                .bind("since", since)
+                .bind("mark", mark);
+            let read = |row: &PgRow| {
+                let cursor: String = encode_cursor(row.try_get("id")?);
+                Ok((
+                    summary(row)?,
+                    row.try_get::<bool, _>("is_last")?.then_some(cursor),
+                ))
+            };
+            let query = AdminQuery::new(SCANNING, &self.db.sql.scan_events, binds);
+            let found = query.fetch(&self.db.connections, read).await?;
             Ok(Page {
-                next: last.map(|(id, _)| encode_cursor(id)),
-                items: found.into_iter().filter_map(|(_, event)| event).collect(),
+                next: found.iter().find_map(|(_, cursor)| cursor.clone()),
+                items: found.into_iter().filter_map(|(event, _)| event).collect(),
             })
-        })
-    }
-
-    fn recent_events(&self, since: Timestamp, limit: usize) -> Answer<'_, Vec<EventSummary>> {
-        self.answer(async move {
-            let binds = Binds::default()
-                .bind("since", Time::from(since))
-                .bind("limit", rows::bigint(limit));
-            let query =
-                AdminQuery::new(SCANNING, &self.db.sql.recent_events, binds).with_bitmap_scan();
-            let found = query.fetch(&self.db.connections, summary).await?;
-            Ok(found.into_iter().filter_map(|(_, event)| event).collect())
         })
     }
 }
 
 impl Operator {
-    /// Scans by age. A cursor has the time and the id of a page's last event.
-    async fn scan_since(
-        &self,
-        since: Timestamp,
-        after: Option<&str>,
-        limit: usize,
-    ) -> Result<Page<EventSummary>> {
-        let parse = |text: &str| {
-            let (micros, id) = text.split_once('_')?;
-            Some((
-                Timestamp::from_micros(micros.parse().ok()?),
-                decode_cursor(id)?,
-            ))
-        };
-        let (since, after) = match after {
-            Some(text) => parse(text).ok_or_else(|| invalid_cursor(text))?,
-            None => (since, Vec::new()),
-        };
+    /// Returns whether the decision concerns publishers.
+    async fn change(&self, decide: Decide<'_>) -> Result<bool> {
+        let (connections, sql) = (&self.db.connections, &self.db.sql);
+        let failed = |error| connections.failed(CHANGING, Some(error));
+        let mut tx = connections.internal(CHANGING).await?;
+        // A lock on the row of `meta` would make every publisher with an older snapshot distrust it.
+        let class: i32 =
+            self.db.names.lock_class() ^ key_lock_id(key_hash("relaybus subscriptions"));
+        let lock = format!("SELECT pg_advisory_xact_lock({class}, 0)");
+        tx.begin(&lock).await.map_err(failed)?;
+        let read = query(&sql.lock_subscriptions, Binds::default()).persistent(false);
+        let stored = tx.run(|on| read.fetch_all(on)).await.map_err(failed)?;
+        let snapshot = tx.send("SELECT pg_current_snapshot()::text").await;
+        let snapshot: Vec<String> =
+            each_row(CHANGING, &snapshot.map_err(failed)?, |row| row.try_get(0))?;
+        let decision = decide(
+            each_row(CHANGING, &stored, subscription)?,
+            &snapshot.concat(),
+        );
+        let changed = || decision.changed.iter();
         let binds = Binds::default()
-            .bind("since", Time::from(since))
-            .bind("after", after)
-            .bind("limit", rows::bigint(limit));
-        let query =
-            AdminQuery::new(SCANNING, &self.db.sql.scan_events_since, binds).with_bitmap_scan();
-        let found = query
-            .fetch(&self.db.connections, |row| {
-                Ok((decode::time(row, "created_at")?, summary(row)?))
-            })
-            .await?;
-        let last = found.last().filter(|_| found.len() >= limit);
-        Ok(Page {
-            next: last.map(|(at, (id, _))| format!("{}_{}", at.as_micros(), encode_cursor(id))),
-            items: found
-                .into_iter()
-                .filter_map(|(_, (_, event))| event)
-                .collect(),
-        })
+            .bind(
+                "types",
+                Vec::from_iter(changed().map(|one| one.event_type.as_str())),
+            )
+            .bind(
+                "handlers",
+                Vec::from_iter(changed().map(|one| one.handler.as_str())),
+            )
+            .bind(
+                "seen",
+                Vec::from_iter(changed().map(|one| Time::from(one.seen_at))),
+            )
+            .bind("ready", Vec::from_iter(changed().map(|one| one.is_ready)))
+            .bind(
+                "details",
+                Vec::from_iter(changed().map(Subscription::details)),
+            )
+            .bind("concerns_publishers", decision.concerns_publishers);
+        let write = query(&sql.put_subscriptions, binds).persistent(false);
+        if tx
+            .run(|on| write.fetch_all(on))
+            .await
+            .map_err(failed)?
+            .len()
+            < decision.changed.len()
+        {
+            self.db.schema.invalidate_numbers();
+            return Err(Error::store_retryable(
+                format!(
+                    "could not {CHANGING}, because the tables were restored meanwhile: try again"
+                ),
+                "a handler has no number",
+            ));
+        }
+        tx.commit().await.map_err(failed)?;
+        Ok(decision.concerns_publishers)
     }
 
     async fn change_all(
@@ -219,14 +234,16 @@ impl Operator {
     }
 }
 
-/// Decodes a row into the stored id and the event's summary. The summary is `None` if another program wrote an id that
-/// cannot be decoded.
-fn summary(row: &PgRow) -> sqlx::Result<(Vec<u8>, Option<EventSummary>)> {
-    let id: Vec<u8> = row.try_get("id")?;
-    let event_type = EventType::stored(row.try_get::<String, _>("type")?);
-    let (stored_at, handlers) = (decode::time(row, "created_at")?, rows::handlers(row)?);
-    let event = decode_id(&id)
-        .map(|id| EventSummary::new(EventId::stored(id), event_type, stored_at, handlers));
-    let headers: Option<&str> = row.try_get("headers")?;
-    Ok((id, event.map(|event| event.with_headers(headers))))
+/// Returns `None` if the row is not selected, or if another program wrote an id that cannot be decoded.
+fn summary(row: &PgRow) -> sqlx::Result<Option<EventSummary>> {
+    let (Some(id), true) = (decode_id(row.try_get("id")?), row.try_get("is_selected")?) else {
+        return Ok(None);
+    };
+    Ok(Some(EventSummary::new(
+        EventId::stored(id),
+        EventType::stored(row.try_get::<String, _>("type")?),
+        decode::time(row, "created_at")?,
+        rows::handlers(row)?,
+        row.try_get("headers")?,
+    )))
 }

@@ -276,6 +276,15 @@ pub(super) const REVISIONS: &[&[Step]] = &[
         ),
         Step::DropIndex("{events_created}"),
     ],
+    &[
+        // The publishing transaction, which a catch-up compares with its mark: see `sql/subscriptions.sql`. A default that
+        // is set separately rewrites no row, and also serves the publishers of the previous release. An index would tax
+        // every event.
+        Step::Alter(
+            "ALTER TABLE {events} ADD COLUMN IF NOT EXISTS xid xid8; ALTER TABLE {events} ALTER xid SET DEFAULT pg_current_xact_id()",
+        ),
+        Step::Alter("ALTER TABLE {subscriptions} ADD COLUMN IF NOT EXISTS details text"),
+    ],
 ];
 
 /// The functions that complete deliveries by primary key, and the `_v2` variant of every completing function, which

@@ -281,7 +281,8 @@ WITH n AS MATERIALIZED (
 ), u AS (
   -- u: appends the handlers to each event's list. It skips an event whose list already has one of these handlers, so
   -- that no handler gets a second delivery.
-  UPDATE {events} e SET handlers = e.handlers || x.added FROM (SELECT id, array_agg(handler ORDER BY ord) AS added FROM n GROUP BY id) x
+  UPDATE {events} e SET handlers = e.handlers || x.added, {>keep_own_xid}
+  FROM (SELECT id, array_agg(handler ORDER BY ord) AS added FROM n GROUP BY id) x
   WHERE e.id = x.id AND NOT e.handlers && x.added
   RETURNING e.id, nullif(greatest(octet_length(e.payload::text) + coalesce(octet_length(e.headers::text), 0), 4096), 4096) AS size{#queues},
     {queue_of_headers} AS queue, {tenant_of_headers} AS tenant{/queues}

@@ -95,8 +95,9 @@ WHERE d.updated_at IS NULL AND (d.dead OR d.handler <> ALL(e.handlers) OR d.sequ
   OR d.key IS NULL AND d.available_at <> e.created_at)
 
 -- name: unerased_events
+-- The second column is true for an event to leave out.
 -- binds: after headers limit
-SELECT id, {>is_erased} FROM {events} WHERE id > :after::bytea ORDER BY id LIMIT :limit::bigint
+SELECT id, {>is_erased} OR cardinality(handlers) = 0 FROM {events} WHERE id > :after::bytea ORDER BY id LIMIT :limit::bigint
 
 -- name: is_erased
 coalesce(headers::text = :headers::text, false)

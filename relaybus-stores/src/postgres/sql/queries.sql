@@ -315,7 +315,7 @@ SELECT number, body, steps, hits, finished FROM {actions} WHERE number < :before
 INSERT INTO {reports} (kind, at, name, body)
 SELECT DISTINCT ON (kind, at, name) kind, at, name, body
 FROM unnest(:kinds::smallint[], :times::timestamptz[], :names::text[], :bodies::text[]) WITH ORDINALITY AS r(kind, at, name, body, place)
-WHERE (SELECT set_config('synchronous_commit', 'off', true) || set_config('lock_timeout', '5s', true)) IS NOT NULL
+WHERE (SELECT {^durable}set_config('synchronous_commit', 'off', true) || {/durable}set_config('lock_timeout', '5s', true)) IS NOT NULL
 ORDER BY kind, at, name, place{#replace} DESC{/replace}
 ON CONFLICT (kind, at, name) DO {#replace}UPDATE SET body = EXCLUDED.body{/replace}{^replace}NOTHING{/replace}
 

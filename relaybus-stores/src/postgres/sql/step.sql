@@ -108,7 +108,8 @@ SELECT * FROM letters UNION ALL SELECT * FROM keyed UNION ALL SELECT * FROM unke
 WITH had AS MATERIALIZED (
   SELECT id FROM {events} WHERE id = ANY(:events::bytea[]) AND :to::smallint = ANY(handlers)
 ), remembered AS (
-  UPDATE {events} SET handlers = array_remove(array_remove(handlers, :from::smallint), :to) || :to WHERE id = ANY(:events)
+  UPDATE {events} e SET handlers = array_remove(array_remove(handlers, :from::smallint), :to) || :to, {>keep_own_xid}
+  WHERE id = ANY(:events)
 ), twice AS (
   DELETE FROM {deliveries} WHERE ctid = ANY(:at::tid[]) AND event_id = ANY(ARRAY(SELECT id FROM had))
 )

@@ -12,7 +12,10 @@ SELECT pg_sequence_last_value({subscriptions_version_literal})
 SELECT max(nextval({subscriptions_version_literal})) FROM generate_series(1, 33 + (random() * 4000)::int)
 
 -- name: all_subscriptions
-SELECT h.name AS handler, s.type, s.ready, s.seen_at FROM {subscriptions} s JOIN {handlers} h ON h.id = s.handler
+SELECT h.name AS handler, s.type, s.ready, s.seen_at, s.details FROM {subscriptions} s JOIN {handlers} h ON h.id = s.handler
+
+-- name: lock_subscriptions
+{>all_subscriptions} ORDER BY s.type, s.handler FOR UPDATE OF s
 
 -- name: subscriptions_access
 -- Checks what a publisher's transaction may read, without causing an error that would abort it. The columns are the
@@ -39,19 +42,17 @@ SELECT 1::bigint FROM {meta} WHERE name = 'subscriptions' AND xmax::text = '0'
 -- name: subscriptions_for_client
 -- Lists the subscriptions through the application's own database client. The casts give column types that the adapter
 -- of every supported client can read.
-SELECT h.id::bigint, h.name::text, s.type::text, s.ready::int::bigint, (extract(epoch FROM s.seen_at) * 1000000)::bigint
+SELECT h.id::bigint, h.name::text, s.type::text, s.ready::int::bigint, (extract(epoch FROM s.seen_at) * 1000000)::bigint, s.details
 FROM {subscriptions} s JOIN {handlers} h ON h.id = s.handler
 
 -- name: clock_for_client
 SELECT (extract(epoch FROM clock_timestamp()) * 1000000)::bigint
 
--- name: given_subscriptions
-unnest(:types::text[], :handlers::smallint[], :seen::timestamptz[]) AS g(type, handler, seen_at)
-
 -- name: locked_subscriptions
 -- Locks the given subscriptions in sorted order. Workers with the same handlers update the same rows, and could
 -- otherwise deadlock.
-SELECT s.type, s.handler, g.seen_at FROM {subscriptions} s JOIN {>given_subscriptions} ON s.type = g.type COLLATE "C" AND s.handler = g.handler
+SELECT s.type, s.handler, g.seen_at FROM {subscriptions} s JOIN unnest(:types::text[], :handlers::smallint[], :seen::timestamptz[]) AS g(type, handler, seen_at)
+  ON s.type = g.type COLLATE "C" AND s.handler = g.handler
 ORDER BY s.type, s.handler FOR UPDATE OF s
 
 -- name: note_change
@@ -60,14 +61,18 @@ ORDER BY s.type, s.handler FOR UPDATE OF s
 -- subscriptions.
 UPDATE {meta} SET value = value + 1 WHERE name = 'subscriptions' AND (SELECT count(*) FROM changed) > 0
 
--- name: add_subscriptions
+-- name: put_subscriptions
 WITH changed AS (
-  INSERT INTO {subscriptions} (type, handler, seen_at) SELECT * FROM {>given_subscriptions} ORDER BY 1, 2 ON CONFLICT DO NOTHING RETURNING 1
-)
-{>note_change}
+  INSERT INTO {subscriptions} (type, handler, seen_at, ready, details)
+  SELECT g.type, h.id, g.seen_at, g.ready, g.details
+  FROM unnest(:types::text[], :handlers::text[], :seen::timestamptz[], :ready::boolean[], :details::text[]) AS g(type, handler, seen_at, ready, details)
+  JOIN {handlers} h ON h.name = g.handler COLLATE "C"
+  ON CONFLICT (type, handler) DO UPDATE SET ready = EXCLUDED.ready, details = EXCLUDED.details RETURNING 1
+), noted AS ({>note_change} AND :concerns_publishers::boolean)
+SELECT 1 FROM changed
 
--- name: confirm_subscriptions
-UPDATE {subscriptions} t SET ready = true, seen_at = l.seen_at FROM ({>locked_subscriptions}) l WHERE t.type = l.type AND t.handler = l.handler
+-- name: renew_subscriptions
+UPDATE {subscriptions} t SET seen_at = l.seen_at FROM ({>locked_subscriptions}) l WHERE t.type = l.type AND t.handler = l.handler
 
 -- name: remove_subscriptions
 WITH changed AS (
@@ -82,29 +87,28 @@ SELECT virtualtransaction, pid FROM pg_locks
 WHERE locktype = 'relation' AND relation = to_regclass('{events}') AND mode = 'RowExclusiveLock'
   AND database = (SELECT oid FROM pg_database WHERE datname = current_database())
 
--- name: oldest_transaction
--- The age in seconds of the oldest of those transactions. It is null if one is prepared, or belongs to a role whose
--- activity this role may not see.
-SELECT CASE WHEN count(a.xact_start) = count(*) THEN coalesce(extract(epoch FROM clock_timestamp() - min(a.xact_start)), 0) END::float8
-FROM ({>open_transactions}) t LEFT JOIN pg_stat_get_activity(NULL) a ON a.pid = t.pid
-
--- name: event_summary
-SELECT e.id, e.type, e.created_at, e.headers::text AS headers,
-  ARRAY(SELECT h.name FROM {handlers} h WHERE h.id = ANY(e.handlers)) AS handlers FROM {events} e
-
 -- name: scan_events
-{>event_summary} WHERE e.id > :after ORDER BY e.id LIMIT :limit
+-- Returns the selected events among the next `limit`, and the last of those for the cursor. A null parameter selects
+-- everything. `mark` is a snapshot, and a row without `xid` precedes every mark.
+-- binds: after limit types since mark
+SELECT e.id, e.type, e.created_at, e.headers::text AS headers, e.is_selected, e.number = :limit AS is_last,
+  ARRAY(SELECT h.name FROM {handlers} h WHERE h.id = ANY(e.handlers)) AS handlers
+FROM (SELECT *, row_number() OVER () AS number FROM (
+  SELECT e.id, e.type, e.created_at, e.headers, e.handlers,
+    ((:types::text[] IS NULL OR cardinality(e.handlers) = 0 AND e.type = ANY(:types))
+      AND (:since::timestamptz IS NULL OR e.created_at >= :since)
+      AND (:mark::text IS NULL OR NOT pg_visible_in_snapshot(e.xid, (SELECT :mark::pg_snapshot)) AND {>has_own_xid})) IS TRUE AS is_selected
+  FROM {events} e WHERE e.id > :after ORDER BY e.id LIMIT :limit) w) e
+WHERE e.is_selected OR e.number = :limit
 
--- name: scan_events_since
--- The index has no ids, so the events of one instant are sorted. The inner subquery bounds that sort.
-{>event_summary} WHERE e.id = ANY(ARRAY(
-  SELECT p.id FROM {events} p WHERE p.created_at >= :since::timestamptz AND (p.created_at > :since OR p.id > :after::bytea)
-    AND p.created_at <= coalesce(
-      (SELECT n.created_at FROM {events} n WHERE n.created_at > :since ORDER BY n.created_at OFFSET :limit::bigint LIMIT 1), 'infinity')
-  ORDER BY p.created_at, p.id LIMIT :limit)) ORDER BY e.created_at, e.id
+-- name: has_own_xid
+-- False for an event from the dump of another cluster, whose `xid` this cluster had not reached when it wrote the row.
+-- `xmin` alone would not do, because a savepoint or an update changes it.
+age(e.xmin) <= age(e.xid::xid)
 
--- name: recent_events
-{>event_summary} WHERE e.created_at >= :since LIMIT :limit
+-- name: keep_own_xid
+-- An update hides that an event came from another cluster, so it must drop that cluster's `xid`.
+xid = CASE WHEN {>has_own_xid} THEN e.xid END
 
 -- name: discard_pending
 -- binds: handler due_times ids

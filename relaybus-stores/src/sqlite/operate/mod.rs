@@ -258,6 +258,6 @@ impl AdminStore for Operator {
         range: Range<Timestamp>,
         name: Option<&'a str>,
     ) -> Answer<'a, ()> {
-        Box::pin(reports::delete(self, kind, range, name))
+        Box::pin(reports::delete(self, kind as i64, range, name))
     }
 }

@@ -1,8 +1,10 @@
-//! Stores, lists and deletes the reports of workers. The store treats a report's body as opaque text.
+//! Stores, lists and deletes the reports of workers. The store treats a report's body as opaque text. The
+//! durable state shares their table, and has the time `EPOCH`.
 
 use std::ops::Range;
 
-use relaybus::store::operate::{Existing, Report, ReportKind};
+use relaybus::store::operate::{Answer, Existing, Report, ReportKind};
+use relaybus::store::{StateKind, StateStore};
 use relaybus::{Result, clock::Timestamp};
 use sqlx::Row;
 use sqlx::sqlite::SqliteRow;
@@ -10,18 +12,42 @@ use sqlx::sqlite::SqliteRow;
 use super::Operator;
 use crate::sqlite::encoding::args::{Binds, JsonText, integer, json_array};
 
+const ALWAYS: Range<Timestamp> = Timestamp::EPOCH..Timestamp::MAX;
+
+impl StateStore for Operator {
+    fn read_state(&self, kind: StateKind) -> Answer<'_, Vec<(String, String)>> {
+        let binds = range_binds(kind as i64, ALWAYS).with("limit", i64::MAX);
+        let read = |row: &SqliteRow| Ok((row.try_get(1)?, row.try_get(2)?));
+        Box::pin(self.fetch(&self.db.sql.operate.reports, binds, read))
+    }
+
+    fn write_state<'a>(
+        &'a self,
+        kind: StateKind,
+        name: &'a str,
+        body: Option<&'a str>,
+        existing: Existing,
+    ) -> Answer<'a, ()> {
+        let Some(body) = body else {
+            return Box::pin(delete(self, kind as i64, ALWAYS, Some(name)));
+        };
+        let binds = put_binds([(kind as i64, Timestamp::EPOCH, name, body)], existing);
+        self.write(
+            "write the stored state",
+            &self.db.sql.operate.put_reports,
+            binds,
+        )
+    }
+}
+
 pub(super) async fn put(store: &Operator, reports: &[Report], existing: Existing) -> Result<()> {
     if reports.is_empty() {
         return Ok(());
     }
-    let row = |report: &Report| {
-        let (kind, at) = (report.kind as i64, report.at.as_micros());
-        let (name, body) = (JsonText(&report.name), JsonText(&report.body));
-        format!("[{kind},{at},{name},{body}]")
-    };
-    let binds = Binds::default()
-        .with("rows", json_array(reports.iter().map(row)))
-        .with("replace", existing == Existing::Replace);
+    let rows = reports
+        .iter()
+        .map(|one| (one.kind as i64, one.at, &*one.name, &*one.body));
+    let binds = put_binds(rows, existing);
     let statement = &store.db.sql.operate.put_reports;
     store
         .db
@@ -37,7 +63,7 @@ pub(super) async fn list(
     range: Range<Timestamp>,
     limit: usize,
 ) -> Result<Vec<Report>> {
-    let binds = range_binds(kind, range).with("limit", integer(limit));
+    let binds = range_binds(kind as i64, range).with("limit", integer(limit));
     let report = |row: &SqliteRow| {
         Ok(Report {
             kind,
@@ -53,7 +79,7 @@ pub(super) async fn list(
 
 pub(super) async fn delete(
     store: &Operator,
-    kind: ReportKind,
+    kind: i64,
     range: Range<Timestamp>,
     name: Option<&str>,
 ) -> Result<()> {
@@ -67,9 +93,26 @@ pub(super) async fn delete(
     Ok(())
 }
 
-fn range_binds(kind: ReportKind, range: Range<Timestamp>) -> Binds {
+fn put_binds<'a>(
+    rows: impl IntoIterator<Item = (i64, Timestamp, &'a str, &'a str)>,
+    existing: Existing,
+) -> Binds {
+    let rows = rows.into_iter().map(|(kind, at, name, body)| {
+        format!(
+            "[{kind},{},{},{}]",
+            at.as_micros(),
+            JsonText(name),
+            JsonText(body)
+        )
+    });
     Binds::default()
-        .with("kind", kind as i64)
+        .with("rows", json_array(rows))
+        .with("replace", existing == Existing::Replace)
+}
+
+fn range_binds(kind: i64, range: Range<Timestamp>) -> Binds {
+    Binds::default()
+        .with("kind", kind)
         .with("since", range.start.as_micros())
         .with("until", range.end.as_micros())
 }

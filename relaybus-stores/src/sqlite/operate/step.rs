@@ -36,6 +36,14 @@ pub(super) async fn apply(store: &Operator, step: &Step) -> Result<Record> {
         .transactions
         .begin(&TransactionOptions::default())
         .await?;
+    if !step.is_recorded() {
+        change(store, &mut transaction, step, &mut deletes)
+            .await
+            .map_err(failed)?;
+        transaction.commit().await?;
+        store.db.wakeups.watchers().wake();
+        return Ok(Record::default());
+    }
     let plan = Binds::default().with("plan", step.plan.as_str());
     let before = record_of(&mut transaction, Call::new(&sql.take_record, plan));
     let before = before.await.map_err(failed)?;

@@ -2,20 +2,22 @@
 //!
 //! The subscriptions have a version, by which a publisher detects that its cached list of handlers is outdated. A
 //! publisher reads that version while it holds the only write lock, and keeps that lock until its transaction ends.
-//! Advancing the version needs the same lock, so afterwards no open transaction has read an earlier version.
+//! A change of the subscriptions advances the version under the same lock, so every later event has its deliveries, and a
+//! mark needs no position.
 
 use relaybus::event::{EventId, EventType};
 use relaybus::store::operate::{Answer, Page};
-use relaybus::store::subscriptions::{EventSummary, Subscription, SubscriptionStore};
-use relaybus::{Result, clock::Timestamp, registry::HandlerId};
+use relaybus::store::subscriptions::{Decide, EventSummary, Scan, Subscription, SubscriptionStore};
+use relaybus::store::{StoreTransaction, TransactionOptions};
+use relaybus::{clock::Timestamp, registry::HandlerId};
 use sqlx::Row;
 use sqlx::sqlite::SqliteRow;
 
 use super::Operator;
-use super::cursor::{PageCursor, page_of, rows_for};
+use super::cursor::PageCursor;
 use super::rows::handlers;
 use crate::ids::decode_id;
-use crate::sqlite::connection::call::first_row;
+use crate::sqlite::connection::call::{Call, first_row, rows, run};
 use crate::sqlite::encoding::args::{Binds, JsonText, integer, json_array};
 use crate::statements::Statement;
 
@@ -26,7 +28,6 @@ const RENEWING: &str = "renew the subscriptions of the worker's handlers";
 const PREFIX: &str = "subscription ";
 /// The prefix of the pagination cursors of `scan_events`. It lets that list reject another list's cursor.
 const SCAN: &str = "s";
-const BACKWARDS: &str = "backwards";
 
 impl SubscriptionStore for Operator {
     fn version(&self) -> Answer<'_, i64> {
@@ -51,33 +52,52 @@ impl SubscriptionStore for Operator {
         )
     }
 
-    fn add_subscriptions<'a>(&'a self, subscriptions: &'a [Subscription]) -> Answer<'a, ()> {
-        Box::pin(self.change_all(
-            CHANGING,
-            &self.db.sql.operate.add_subscriptions,
-            subscriptions,
-        ))
+    fn change_subscriptions<'a>(&'a self, decide: Decide<'a>) -> Answer<'a, ()> {
+        Box::pin(async move {
+            let sql = &self.db.sql.operate;
+            let failed = |error| self.db.connections.error(CHANGING, error);
+            let mut tx = self
+                .transactions
+                .begin(&TransactionOptions::default())
+                .await?;
+            let stored = run(&mut tx, Call::new(&sql.all_subscriptions, Binds::default())).await;
+            let stored: sqlx::Result<Vec<Subscription>> = rows(&stored.map_err(failed)?)
+                .iter()
+                .map(subscription)
+                .collect();
+            let decision = decide(stored.map_err(failed)?, "");
+            let put = Call::new(&sql.put_subscriptions, binds_of(&decision.changed));
+            run(&mut tx, put).await.map_err(failed)?;
+            if decision.concerns_publishers {
+                let advance = Call::new(&sql.advance_version, Binds::default());
+                run(&mut tx, advance).await.map_err(failed)?;
+            }
+            Ok(tx.commit().await?)
+        })
     }
 
-    fn confirm_subscriptions<'a>(&'a self, subscriptions: &'a [Subscription]) -> Answer<'a, ()> {
-        let statement = &self.db.sql.operate.confirm_subscriptions;
-        Box::pin(self.change_all(RENEWING, statement, subscriptions))
+    fn renew_subscriptions<'a>(&'a self, subscriptions: &'a [Subscription]) -> Answer<'a, ()> {
+        self.write(
+            RENEWING,
+            &self.db.sql.operate.renew_subscriptions,
+            binds_of(subscriptions),
+        )
     }
 
     fn remove_subscriptions<'a>(&'a self, subscriptions: &'a [Subscription]) -> Answer<'a, ()> {
-        let statement = &self.db.sql.operate.remove_subscriptions;
-        Box::pin(self.change_all(CHANGING, statement, subscriptions))
+        self.write(
+            CHANGING,
+            &self.db.sql.operate.remove_subscriptions,
+            binds_of(subscriptions),
+        )
     }
 
     fn advance_version(&self) -> Answer<'_, ()> {
-        Box::pin(async {
-            let advance = &self.db.sql.operate.advance_version;
-            self.db
-                .connections
-                .write_one(CHANGING, advance, Binds::default())
-                .await
-                .map(drop)
-        })
+        self.write(
+            CHANGING,
+            &self.db.sql.operate.advance_version,
+            Binds::default(),
+        )
     }
 
     /// Switches the file to WAL mode during `bus.start()`, by opening the write connection. Normally `setup` has
@@ -96,81 +116,79 @@ impl SubscriptionStore for Operator {
 
     fn scan_events<'a>(
         &'a self,
-        since: Option<Timestamp>,
+        scan: Scan<'a>,
         after: Option<&'a str>,
         limit: usize,
     ) -> Answer<'a, Page<EventSummary>> {
         Box::pin(async move {
-            // No index has the events' times, so a scan of recent events begins with the newest.
-            let (list, statement, first) = match since {
-                Some(_) => (
-                    BACKWARDS,
-                    &self.db.sql.operate.scan_events_backwards,
-                    i64::MAX,
-                ),
-                None => (SCAN, &self.db.sql.operate.scan_events, i64::MIN),
-            };
-            let seq = PageCursor::read(list, after)?.map_or(first, |after| after.seq);
+            let (mut types, mut since): (Option<String>, Option<i64>) = (None, None);
+            match scan {
+                Scan::All => {}
+                Scan::Waiting(all) => {
+                    types = Some(json_array(all.iter().map(|one| JsonText(one.as_str()))))
+                }
+                Scan::Since(time) => since = Some(time.as_micros()),
+                Scan::CommittedAfter(_) => {
+                    return Ok(Page {
+                        items: Vec::new(),
+                        next: None,
+                    });
+                }
+            }
             let binds = Binds::default()
-                .with("seq", seq)
-                .with("limit", rows_for(limit.max(1)));
+                .with(
+                    "seq",
+                    PageCursor::read(SCAN, after)?.map_or(i64::MIN, |after| after.seq),
+                )
+                .with("limit", integer(limit.max(1)))
+                .with("types", types)
+                .with("since", since);
             let read = |row: &SqliteRow| {
+                let (seq, is_last): (i64, bool) = (row.try_get("seq")?, row.try_get("is_last")?);
                 let cursor = PageCursor {
-                    seq: row.try_get("seq")?,
+                    seq,
                     ..PageCursor::default()
                 };
-                Ok((
-                    (summary(row)?, row.try_get::<bool, _>("has_joined")?),
-                    cursor,
-                ))
+                Ok((summary(row)?, is_last.then(|| cursor.text(SCAN))))
             };
-            let found = self.fetch(statement, binds, read).await?;
-            let Page { items, next } = page_of(list, found, limit.max(1));
-            let has_joined = items.iter().any(|(_, has_joined)| *has_joined);
-            let items = Vec::from_iter(
-                items
-                    .into_iter()
-                    .filter_map(|(event, _)| event)
-                    .filter(|event| Some(event.stored_at) >= since),
-            );
-            // Publishers read the clock before they get the write lock, so one older event does not end the scan.
-            // Nor does a delayed event, which moves to the end when it joins its key.
-            let next = next.filter(|_| since.is_none() || has_joined || !items.is_empty());
-            Ok(Page { items, next })
-        })
-    }
-
-    fn recent_events(&self, since: Timestamp, limit: usize) -> Answer<'_, Vec<EventSummary>> {
-        Box::pin(async move {
-            let binds = Binds::default()
-                .with("limit", integer(limit))
-                .with("since", since.as_micros());
             let found = self
-                .fetch(&self.db.sql.operate.recent_events, binds, summary)
+                .fetch(&self.db.sql.operate.scan_events, binds, read)
                 .await?;
-            Ok(found.into_iter().flatten().collect())
+            Ok(Page {
+                next: found.last().and_then(|(_, cursor)| cursor.clone()),
+                items: found.into_iter().filter_map(|(event, _)| event).collect(),
+            })
         })
     }
 }
 
 impl Operator {
-    async fn change_all(
+    pub(super) fn write(
         &self,
         operation: &'static str,
         statement: &Statement,
-        subscriptions: &[Subscription],
-    ) -> Result {
-        let rows = subscriptions.iter().map(|one| {
-            let name = format!("{PREFIX}{} {}", one.event_type, one.handler);
-            format!("[{},{}]", JsonText(&name), one.seen_at.as_micros())
-        });
-        let binds = Binds::default().with("rows", json_array(rows));
-        self.db
-            .connections
-            .write_one(operation, statement, binds)
-            .await
-            .map(drop)
+        binds: Binds,
+    ) -> Answer<'_, ()> {
+        let written =
+            (self.db.connections).write_together(operation, [Call::new(statement, binds)]);
+        Box::pin(async { written.await.map(drop) })
     }
+}
+
+fn binds_of(subscriptions: &[Subscription]) -> Binds {
+    let rows = subscriptions.iter().map(|one| {
+        let (name, details) = (
+            format!("{PREFIX}{} {}", one.event_type, one.handler),
+            one.details(),
+        );
+        let (seen_at, is_ready) = (one.seen_at.as_micros(), u8::from(one.is_ready));
+        format!(
+            "[{},{seen_at},{is_ready},{}]",
+            JsonText(&name),
+            JsonText(&details)
+        )
+    });
+    Binds::default().with("rows", json_array(rows))
 }
 
 fn subscription(row: &SqliteRow) -> sqlx::Result<Subscription> {
@@ -179,22 +197,24 @@ fn subscription(row: &SqliteRow) -> sqlx::Result<Subscription> {
         .strip_prefix(PREFIX)
         .and_then(|rest| rest.split_once(' '))
         .ok_or_else(|| sqlx::Error::Decode("the subscription's name has no handler".into()))?;
-    let mut subscription = Subscription::new(
+    let subscription = Subscription::new(
         HandlerId::stored(handler.to_owned()),
         EventType::stored(event_type.to_owned()),
         Timestamp::from_micros(row.try_get(2)?),
     );
-    subscription.is_ready = row.try_get(1)?;
-    Ok(subscription)
+    Ok(subscription.stored(row.try_get(1)?, row.try_get(3)?))
 }
 
-/// Reads an event's summary from a row. Returns `None` if another program wrote an event id that cannot be decoded.
+/// Returns `None` if the row is not selected, or if another program wrote an id that cannot be decoded.
 fn summary(row: &SqliteRow) -> sqlx::Result<Option<EventSummary>> {
-    let event_type = EventType::stored(row.try_get::<String, _>("type")?);
-    let stored_at = Timestamp::from_micros(row.try_get("created_at")?);
-    let (id, handlers) = (decode_id(row.try_get("id")?), handlers(row)?);
-    let headers: Option<&str> = row.try_get("headers")?;
-    let event =
-        id.map(|id| EventSummary::new(EventId::stored(id), event_type, stored_at, handlers));
-    Ok(event.map(|event| event.with_headers(headers)))
+    let (Some(id), true) = (decode_id(row.try_get("id")?), row.try_get("is_selected")?) else {
+        return Ok(None);
+    };
+    Ok(Some(EventSummary::new(
+        EventId::stored(id),
+        EventType::stored(row.try_get::<String, _>("type")?),
+        Timestamp::from_micros(row.try_get("created_at")?),
+        handlers(row)?,
+        row.try_get("headers")?,
+    )))
 }

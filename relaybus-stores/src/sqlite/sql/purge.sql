@@ -67,4 +67,5 @@ UPDATE {completed_deliveries} SET last_error = NULL WHERE last_error IS NOT NULL
   AND seq IN (SELECT seq FROM {events} WHERE id IN (SELECT unhex(value) FROM json_each(:ids)) AND headers = :headers);
 
 -- name: unerased_events
-SELECT seq, id, headers = :headers FROM {events} WHERE seq > :after ORDER BY seq LIMIT :limit + 0;
+-- The last column is true for an event to leave out.
+SELECT seq, id, headers = :headers OR handlers = '[]' FROM {events} WHERE seq > :after ORDER BY seq LIMIT :limit + 0;

@@ -59,9 +59,9 @@ DELETE FROM {waiting} WHERE {>follower} AND {>is_outside_run};
 
 -- name: deliver
 -- Adds a delivery for the handler `to` to each event that never had one and is not erased. `ids` is a JSON list of
--- event ids in hexadecimal.
+-- event ids in hexadecimal. A delayed event that a join has moved is due a microsecond earlier, as in `join_key`.
 INSERT INTO {place} (handler, due_at, seq, claims, attempts, key, moved)
-SELECT :to, max(:now, coalesce(due_at, :now)), seq, 0, 0, CASE WHEN unordered IS NULL THEN key END, 1 FROM {events} WHERE {>events_without_delivery};
+SELECT :to, coalesce(due_at - (unordered IS 2), :now), seq, 0, 0, CASE WHEN unordered IS NULL THEN key END, 1 FROM {events} WHERE {>events_without_delivery};
 UPDATE {events} SET handlers = json_insert(handlers, '$[#]', :to) WHERE {>events_without_delivery};
 
 -- name: events_without_delivery

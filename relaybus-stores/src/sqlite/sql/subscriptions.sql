@@ -1,6 +1,7 @@
--- Durable subscriptions are stored as rows of `meta`, so tables of release 0.2.0 need no change. The row
--- `subscriptions` holds their version. Each subscription has the name `subscription <type> <handler>` and the value
--- `[is_ready, seen_at]`. In the statements below, `rows` is a JSON list of `[name, seen_at]`.
+-- Durable subscriptions are stored as rows of `meta`. The row `subscriptions` holds their version. Each subscription has
+-- the name `subscription <type> <handler>` and the value `[is_ready, seen_at]`. Its details have a row of their own,
+-- whose name adds the prefix `details `, because release 0.12.0 overwrites the first. In the statements below, `rows` is
+-- a JSON list of `[name, seen_at, is_ready, details]`.
 
 -- name: subscriptions_version
 SELECT coalesce((SELECT CAST(value AS INTEGER) FROM {meta} WHERE name = 'subscriptions'), 0)
@@ -8,40 +9,34 @@ SELECT coalesce((SELECT CAST(value AS INTEGER) FROM {meta} WHERE name = 'subscri
 -- name: advance_version
 -- Changes the version of the durable subscriptions, which makes publishers reload their cached copy. The new version is
 -- random, so that a file restored from a backup is unlikely to reach a version that a publisher has cached.
-BEGIN IMMEDIATE;
 INSERT OR REPLACE INTO {meta} (name, value) VALUES ('subscriptions', CAST(random() | 1 AS TEXT));
-COMMIT;
 
 -- name: all_subscriptions
-SELECT name, value ->> 0, value ->> 1 FROM {meta} WHERE name > 'subscription ' AND name < 'subscription!';
+SELECT name, value ->> 0, value ->> 1, (SELECT d.value FROM {meta} d WHERE d.name = 'details ' || s.name)
+FROM {meta} s WHERE name > 'subscription ' AND name < 'subscription!';
 
--- name: add_subscriptions
-BEGIN IMMEDIATE;
-INSERT OR IGNORE INTO {meta} (name, value) SELECT j.value ->> 0, json_array(0, j.value ->> 1) FROM json_each(:rows) j;
-COMMIT;
+-- name: put_subscriptions
+INSERT OR REPLACE INTO {meta} (name, value) SELECT j.value ->> 0, json_array(j.value ->> 2, j.value ->> 1) FROM json_each(:rows) j
+  UNION ALL SELECT 'details ' || (j.value ->> 0), j.value ->> 3 FROM json_each(:rows) j;
 
--- name: confirm_subscriptions
-BEGIN IMMEDIATE;
-UPDATE {meta} SET value = json_array(1, j.value ->> 1) FROM json_each(:rows) j WHERE name = j.value ->> 0;
-COMMIT;
+-- name: renew_subscriptions
+UPDATE {meta} SET value = json_array({meta}.value ->> 0, j.value ->> 1) FROM json_each(:rows) j WHERE name = j.value ->> 0;
 
 -- name: remove_subscriptions
-BEGIN IMMEDIATE;
-DELETE FROM {meta} WHERE name IN (SELECT j.value ->> 0 FROM json_each(:rows) j);
-COMMIT;
-
--- name: event_summary
-SELECT e.seq, e.id, e.type, e.created_at, e.headers, e.unordered IS 2 AS has_joined,
-  (SELECT group_concat(value, char(10)) FROM json_each(e.handlers)) AS handlers FROM {events} e
+DELETE FROM {meta} WHERE name IN (SELECT j.value ->> 0 FROM json_each(:rows) j UNION ALL SELECT 'details ' || (j.value ->> 0) FROM json_each(:rows) j);
 
 -- name: scan_events
-{>event_summary} WHERE e.seq > :seq ORDER BY e.seq LIMIT :limit + 0;
-
--- name: scan_events_backwards
-{>event_summary} WHERE e.seq < :seq ORDER BY e.seq DESC LIMIT :limit + 0;
-
--- name: recent_events
-{>event_summary} WHERE e.seq > (SELECT max(seq) FROM {events}) - :limit AND e.created_at >= :since;
+-- Returns the selected events among the next `limit`, and the last of those for the cursor. A null parameter selects
+-- everything. A join moves its event to the end, so a scan must not go backwards. `CASE` avoids reading `handlers`, which
+-- is stored behind the payload.
+-- binds: seq limit types since
+WITH w (last) AS MATERIALIZED (SELECT (SELECT seq FROM {events} WHERE seq > :seq ORDER BY seq LIMIT 1 OFFSET :limit - 1))
+SELECT e.seq, e.id, e.type, e.created_at, e.headers, e.seq IS w.last AS is_last,
+  (SELECT group_concat(value, char(10)) FROM json_each(e.handlers)) AS handlers,
+  CASE WHEN e.created_at < :since THEN 0 WHEN :types IS NULL THEN 1
+    WHEN e.type IN (SELECT value FROM json_each(:types)) THEN e.handlers = '[]' ELSE 0 END AS is_selected
+FROM w CROSS JOIN {events} e WHERE e.seq > :seq AND e.seq <= coalesce(w.last, 9223372036854775807) AND (is_selected OR is_last)
+ORDER BY e.seq;
 
 -- name: discard_pending
 -- binds: handler id due_at seq claims key keys

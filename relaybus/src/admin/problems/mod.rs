@@ -11,10 +11,10 @@ mod backlog;
 mod crashes;
 mod database;
 mod failures;
-mod missed;
 mod need;
 mod no_worker;
 mod rank;
+mod subscriptions;
 mod timers;
 mod workers;
 
@@ -37,7 +37,6 @@ impl Admin {
     ) -> Result<Vec<Need>> {
         let of_handlers = handlers.iter().map(|view| async move {
             let mut problems: Vec<Problem> = self.failures(view, scene, dead).await?;
-            problems.extend(self.missed(&view.queue.handler, scene).await?);
             problems.extend(self.broken_workers(view, scene).await?);
             problems.extend(backlog::behind(view, scene.now));
             Ok(problems)
@@ -50,7 +49,9 @@ impl Admin {
         problems.extend(workers::unresponsive(scene, handlers));
         problems.extend(self.hung_attempts(scene).await?);
         problems.extend(self.actions_and_pauses(handlers, scene.now).await?);
-        // A monitoring role may lack the privilege to read timers.
+        // A monitoring role may lack the privileges to read subscriptions and timers.
+        let of_subscriptions = self.subscription_problems(handlers, scene.now).await;
+        problems.extend(database::or_none(of_subscriptions));
         let overdue = self.overdue_timers(scene.now).await;
         problems.extend(database::or_none(overdue.map(Vec::from_iter)));
         Ok(rank::ranked(problems))

@@ -59,10 +59,9 @@ pub enum NeedKind {
     Behind,
     /// An admin action is unfinished and has made no progress for a minute.
     Interrupted,
-    /// A handler or an ordering key is paused.
+    /// A handler or an ordering key is paused, or a handler is catching up or needs an answer about past events.
     Paused,
-    /// Events of a handler's types were stored without a delivery for it, because a process without the handler
-    /// published them.
+    /// A running handler has gained an event type, and has not taken the events of that type that were waiting.
     Missed,
     /// A worker has stopped responding, fails a handler that works on other workers, or reports that it cannot claim
     /// deliveries or that one of its transports does not work.

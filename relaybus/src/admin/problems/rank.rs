@@ -25,6 +25,8 @@ pub(super) enum Cause {
     BrokenWorker,
     /// A pause holds a suspected poison message.
     PoisonPaused,
+    /// A subscription is catching up or needs an answer.
+    Held,
     Missed,
     Failing,
     Hung,
@@ -49,8 +51,7 @@ impl Cause {
     /// The causes that this one also produces, for the handlers that it affects.
     fn consequences(self) -> &'static [Self] {
         use Cause::{
-            Behind, Failing, Hung, Impaired, Missed, Removed, Renamed, Retrying, Unresponsive,
-            WorkersDown,
+            Behind, Failing, Hung, Impaired, Removed, Renamed, Retrying, Unresponsive, WorkersDown,
         };
         match self {
             Self::StoreLocked => &[
@@ -78,8 +79,7 @@ impl Cause {
             // The problem of a pause suggests `resume`, which would restart the crashes.
             Self::PoisonPaused => &[Self::KeyBlocked, Self::Paused],
             Self::Unresponsive | Self::Hung => &[Behind],
-            // The events that a renamed handler has missed went to its old id, so a backfill would repeat them.
-            Self::Renamed | Self::Backfilling | Self::Interrupted => &[Missed],
+            Self::Held => &[Behind, Self::KeyBlocked],
             _ => &[],
         }
     }
@@ -100,7 +100,7 @@ impl Cause {
             Self::KeyBlocked => NeedKind::HeldUp,
             Self::Behind => NeedKind::Behind,
             Self::Interrupted => NeedKind::Interrupted,
-            Self::Backfilling | Self::Paused => NeedKind::Paused,
+            Self::Held | Self::Backfilling | Self::Paused => NeedKind::Paused,
             Self::Retrying => NeedKind::Retrying,
         }
     }

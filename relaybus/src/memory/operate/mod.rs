@@ -23,6 +23,7 @@ use crate::store::operate::{
     StoredEvent,
 };
 use crate::store::{DeliveryPage, DeliveryQuery, EventPage, EventQuery};
+use crate::store::{StateKind, StateStore};
 
 impl AdminStore for MemoryParts {
     fn description(&self) -> String {
@@ -177,6 +178,34 @@ impl AdminStore for MemoryParts {
                     name.is_none_or(|name| name == own)
                 });
             deleted.for_each(drop);
+            Ok(())
+        })
+    }
+}
+
+impl StateStore for MemoryParts {
+    fn read_state(&self, kind: StateKind) -> Answer<'_, Vec<(String, String)>> {
+        self.answer(move |state| {
+            Ok(Vec::from_iter(
+                state.durable.entry(kind).or_default().clone(),
+            ))
+        })
+    }
+
+    fn write_state<'a>(
+        &'a self,
+        kind: StateKind,
+        name: &'a str,
+        body: Option<&'a str>,
+        existing: Existing,
+    ) -> Answer<'a, ()> {
+        self.answer(move |state| {
+            let records = state.durable.entry(kind).or_default();
+            match body {
+                Some(_) if existing == Existing::Keep && records.contains_key(name) => None,
+                Some(body) => records.insert(name.to_owned(), body.to_owned()),
+                None => records.remove(name),
+            };
             Ok(())
         })
     }

@@ -24,13 +24,14 @@ impl MemoryParts {
 
 impl State {
     fn step(&mut self, step: &Step) -> Record {
+        if !step.is_recorded() {
+            self.apply(step);
+            return Record::default();
+        }
         let plan: &String = &step.plan;
         let mut record = self.records.remove(plan).unwrap_or_else(|| Record {
             number: self.records.len() as u64 + 1,
-            body: String::new(),
-            steps: 0,
-            count: 0,
-            is_finished: false,
+            ..Record::default()
         });
         if step.follows(&record) {
             let (hits, has_more) = self.apply(step);
@@ -128,7 +129,7 @@ impl State {
         let position = *self.ids.get(event)?;
         let row = self.events.get(&position)?;
         let is_delayed = row.due_at > row.stored_at;
-        let due_at = if is_delayed { row.due_at.max(now) } else { now };
+        let due_at = if is_delayed { row.due_at } else { now };
         self.accepts(Some(row), handler).then(|| {
             let queue = self.queue_of(handler);
             self.add_pending(Place { queue, position }, due_at);

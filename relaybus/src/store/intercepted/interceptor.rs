@@ -28,6 +28,8 @@ pub enum Part {
     Retention,
     /// [`SubscriptionStore`](crate::store::subscriptions::SubscriptionStore).
     Subscriptions,
+    /// [`StateStore`](crate::store::StateStore).
+    State,
     /// [`AdminStore`].
     Admin,
 }

@@ -16,14 +16,14 @@ use crate::store::operate::{
     EventSearch, Existing, Listing, Located, Page, Pause, Queue, Record, Report, ReportKind,
     Session, Step, StoredEvent, Waiters,
 };
-use crate::store::subscriptions::{EventSummary, Subscription, SubscriptionStore};
+use crate::store::subscriptions::{Decide, EventSummary, Scan, Subscription, SubscriptionStore};
 use crate::store::timers::{StoredTimer, TimerQuery};
 use crate::store::{
     AppendBatch, Appended, Backend, Capabilities, Database, DeliveryId, DeliveryPage,
     DeliveryQuery, EraseRequest, EventPage, EventQuery, HandlerBacklog, Lease, LeaseState, Outbox,
     Parts, PurgeRequest, Purged, RateLimit, Requeued, RetentionStore, SessionRequest, Settled,
-    Settlement, Statistics, StoreFault, StoreSession, Turn, TurnRequest, TypeRef, WakeUp,
-    WatchGuard,
+    Settlement, StateKind, StateStore, Statistics, StoreFault, StoreSession, Turn, TurnRequest,
+    TypeRef, WakeUp, WatchGuard,
 };
 
 impl Parts {
@@ -40,6 +40,7 @@ impl Parts {
             outbox: through.clone(),
             retention: through.clone(),
             subscriptions: through.clone(),
+            state: through.clone(),
             admin: through,
             share: self.share.clone(),
         }
@@ -177,15 +178,15 @@ impl<I: Interceptor> SubscriptionStore for Through<I> {
         })
     }
 
-    fn add_subscriptions<'a>(&'a self, subscriptions: &'a [Subscription]) -> Answer<'a, ()> {
-        self.call(Part::Subscriptions, "add_subscriptions", move |inner| {
-            inner.subscriptions.add_subscriptions(subscriptions)
+    fn change_subscriptions<'a>(&'a self, decide: Decide<'a>) -> Answer<'a, ()> {
+        self.call(Part::Subscriptions, "change_subscriptions", move |inner| {
+            inner.subscriptions.change_subscriptions(decide)
         })
     }
 
-    fn confirm_subscriptions<'a>(&'a self, subscriptions: &'a [Subscription]) -> Answer<'a, ()> {
-        self.call(Part::Subscriptions, "confirm_subscriptions", move |inner| {
-            inner.subscriptions.confirm_subscriptions(subscriptions)
+    fn renew_subscriptions<'a>(&'a self, subscriptions: &'a [Subscription]) -> Answer<'a, ()> {
+        self.call(Part::Subscriptions, "renew_subscriptions", move |inner| {
+            inner.subscriptions.renew_subscriptions(subscriptions)
         })
     }
 
@@ -213,12 +214,6 @@ impl<I: Interceptor> SubscriptionStore for Through<I> {
         })
     }
 
-    fn oldest_transaction(&self) -> Answer<'_, Option<Duration>> {
-        self.call(Part::Subscriptions, "oldest_transaction", move |inner| {
-            inner.subscriptions.oldest_transaction()
-        })
-    }
-
     fn prepare_handlers<'a>(&'a self, handlers: &'a [HandlerId]) -> Answer<'a, ()> {
         self.call(Part::Subscriptions, "prepare_handlers", move |inner| {
             inner.subscriptions.prepare_handlers(handlers)
@@ -227,18 +222,32 @@ impl<I: Interceptor> SubscriptionStore for Through<I> {
 
     fn scan_events<'a>(
         &'a self,
-        since: Option<Timestamp>,
+        scan: Scan<'a>,
         after: Option<&'a str>,
         limit: usize,
     ) -> Answer<'a, Page<EventSummary>> {
         self.call(Part::Subscriptions, "scan_events", move |inner| {
-            inner.subscriptions.scan_events(since, after, limit)
+            inner.subscriptions.scan_events(scan, after, limit)
+        })
+    }
+}
+
+impl<I: Interceptor> StateStore for Through<I> {
+    fn read_state(&self, kind: StateKind) -> Answer<'_, Vec<(String, String)>> {
+        self.call(Part::State, "read_state", move |inner| {
+            inner.state.read_state(kind)
         })
     }
 
-    fn recent_events(&self, since: Timestamp, limit: usize) -> Answer<'_, Vec<EventSummary>> {
-        self.call(Part::Subscriptions, "recent_events", move |inner| {
-            inner.subscriptions.recent_events(since, limit)
+    fn write_state<'a>(
+        &'a self,
+        kind: StateKind,
+        name: &'a str,
+        body: Option<&'a str>,
+        existing: Existing,
+    ) -> Answer<'a, ()> {
+        self.call(Part::State, "write_state", move |inner| {
+            inner.state.write_state(kind, name, body, existing)
         })
     }
 }

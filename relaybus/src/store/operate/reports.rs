@@ -21,14 +21,6 @@ pub enum ReportKind {
     Minute = 6,
     /// The built-in metrics of all workers for one hour.
     Hour = 7,
-    /// The state of a recurring event's schedule. The report's time is always [`Timestamp::EPOCH`].
-    Recurring = 8,
-    /// A retention setting of a bus, or the time of the last purge. The report's time is always [`Timestamp::EPOCH`].
-    Retention = 9,
-    /// How far a transport has read a destination. The report's time is always [`Timestamp::EPOCH`].
-    Position = 10,
-    /// The time up to which dead letters have been announced. The report's time is always [`Timestamp::EPOCH`].
-    Announced = 11,
 }
 
 /// A status or metrics record that a worker saves in the store. The combination of kind, time and name is unique.

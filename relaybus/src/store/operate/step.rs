@@ -20,7 +20,8 @@ use crate::store::admin::{DeliveryId, PurgeRequest};
 /// number of affected rows to `count`, increments `steps` and replaces `body`.
 #[derive(Clone, Debug)]
 pub struct Step {
-    /// The id of the admin action that this step belongs to: 32 hexadecimal digits.
+    /// The id of the admin action that this step belongs to: 32 hexadecimal digits. It is empty in a step that is not
+    /// [recorded](Self::is_recorded).
     pub plan: String,
     /// The number of steps (transactions) of this admin action that have already been applied. The store skips this
     /// step if its audit log has a different number, so that no step is applied twice.
@@ -29,7 +30,7 @@ pub struct Step {
     /// requested the action, what it does, why, and how far it will have progressed after this transaction.
     pub body: String,
     /// The changes to apply in order, each with the time to use for it. A step has several only if each is a
-    /// [`Change::RunNow`] or a [`Change::GiveUp`]. A step without changes writes only the audit log entry.
+    /// [`Change::RunNow`], a [`Change::GiveUp`] or a [`Change::Deliver`]. A step without changes writes only the audit log entry.
     pub changes: Vec<(Change, Timestamp)>,
     /// Whether this is the last step of the admin action. If `true`, the store marks the action's audit log entry as
     /// finished, unless the change has work left. For example, a purge that reaches its row limit has work left.
@@ -39,6 +40,24 @@ pub struct Step {
 }
 
 impl Step {
+    pub(crate) fn unrecorded(changes: Vec<(Change, Timestamp)>, now: Timestamp) -> Self {
+        Self {
+            plan: String::new(),
+            steps_before: 0,
+            body: String::new(),
+            changes,
+            is_last: true,
+            now,
+        }
+    }
+
+    /// Returns whether the step has an audit log entry. A catch-up's steps have none, because they are safe to repeat. The
+    /// store applies their changes, and returns an empty entry.
+    #[must_use]
+    pub fn is_recorded(&self) -> bool {
+        !self.plan.is_empty()
+    }
+
     /// Returns whether this step is the next one of its action. If not, the store must skip it.
     #[must_use]
     pub fn follows(&self, record: &Record) -> bool {
@@ -74,7 +93,8 @@ pub enum Change {
     #[doc(alias = "dead-letter")]
     GiveUp(Box<Delivery>, String),
     /// Creates a delivery for the handler of each listed event that never had one for it. The delivery is due
-    /// immediately, unless the event was published with a delay that has not yet passed. An erased event gets no delivery.
+    /// immediately, unless the event was published with a delay: it then keeps its due time, even a past one, so that
+    /// the delayed events of a key join it in due order. An erased event gets no delivery.
     Deliver(HandlerId, Vec<EventId>),
     /// Pauses a handler or key, even if the handler has no deliveries yet. If the target is already paused, the
     /// existing pause is kept and no row counts as affected.
@@ -133,7 +153,7 @@ impl Change {
 
 /// The audit log entry of one admin action.
 #[doc(alias = "audit log")]
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Record {
     /// The number of the entry. Numbers start at 1 and increase over time, possibly with gaps.
     pub number: u64,

@@ -3,12 +3,12 @@
 //! The action pauses the handler, scans the events, and resumes the handler. An added delivery keeps its event's place
 //! in the order of its key, so the order of the scan does not matter while the handler is paused.
 //!
-//! A route must not send received events back to the broker, and the store does not record which events were received. Only published
-//! events get deliveries for routes, so a route's backfill takes the events of those sources that recently had one.
+//! A route must not send received events back to the broker. Releases up to 0.12.0 did not mark those that had a delivery, so
+//! a route's backfill takes an event that had one only if its source has recently had a routed event.
 //!
 //! # Interleavings
 //!
-//! - *An event commits behind the scan.* The scan starts only when the handler's subscriptions are in effect, so that
+//! - *An event commits behind the scan.* The scan starts only after the catch-up of the handler's types, so that
 //!   event already has its delivery.
 //! - *A worker has not yet noticed the pause.* The scan waits for two of its poll intervals.
 //! - *An operator resumes the handler.* That is rejected until the backfill has finished or has been abandoned.
@@ -19,26 +19,23 @@
 use std::collections::{BTreeSet, HashSet};
 use std::time::Duration;
 
-use super::access::Actor;
-use super::action::Action;
-use super::adoption::{Adopters, Adoption, NEW_HANDLER, OPEN_TRANSACTION};
-use super::handle::Admin;
-use super::next_change::{NOTHING, NextChange};
-use super::plan::Plan;
-use super::records::{Progress, Stage};
-use super::selection::BATCH;
-use super::words::time;
+use super::announce::{TIMEOUT, announce, edit};
+use super::terms::is_registered;
+use crate::admin::next_change::{NOTHING, NextChange};
+use crate::admin::records::{Progress, Stage};
+use crate::admin::selection::BATCH;
+use crate::admin::words::{counted, time};
+use crate::admin::{Action, Actor, Admin, Plan};
 use crate::clock::Timestamp;
 use crate::engine::{DEFAULT_POLL_INTERVAL, Records};
-use crate::envelope::{Envelope, RECEIVED_HEADER};
 use crate::error::{Error, Result};
 use crate::event::EventId;
 use crate::handler_id::HandlerId;
 use crate::reports::{HOUR, INTERVAL};
 use crate::store::operate::bodies::each_event;
-use crate::store::operate::{Change, EventSearch, Pause, PauseTarget, Record};
-use crate::store::subscriptions::{EventSummary, Subscription};
-use crate::store::{MAX_PAGE, announce, stable_hash};
+use crate::store::operate::{Change, Count, EventSearch, Pause, PauseTarget, Record};
+use crate::store::subscriptions::{EventSummary, Scan, Subscription};
+use crate::store::{MAX_PAGE, stable_hash};
 
 /// The longest wait for workers to notice the pause.
 const MAX_PAUSE_WAIT: Duration = Duration::from_secs(30);
@@ -47,7 +44,7 @@ const MAX_PAUSE_WAIT: Duration = Duration::from_secs(30);
 const SOURCE_SAMPLE: usize = 200;
 
 /// A backfill in the audit log, with its handler.
-pub(super) type Found = (Record, Progress, HandlerId);
+type Found = (Record, Progress, HandlerId);
 
 impl Admin {
     /// Records a backfill for a handler that is subscribing, and pauses the handler.
@@ -55,7 +52,6 @@ impl Admin {
         &self,
         handler: &HandlerId,
         since: Option<Timestamp>,
-        adoption: Option<Adoption>,
         worker: &str,
     ) -> Result {
         // Workers that start together derive the same plan id, so they share one action.
@@ -79,16 +75,12 @@ impl Admin {
         );
         plan.count = None;
         let now = plan.at;
-        let is_new = adoption
-            .as_ref()
-            .is_none_or(|one| one.unrouted_since.is_some());
-        let reason = if is_new {
-            NEW_HANDLER
-        } else {
-            OPEN_TRANSACTION
-        };
-        let mut progress = Progress::new(plan, worker, reason, now);
-        progress.adoption = adoption;
+        let mut progress = Progress::new(
+            plan,
+            worker,
+            "the handler is new and needs past events",
+            now,
+        );
         let change = self
             .next_backfill_change(&mut progress, handler, since)
             .await?;
@@ -97,13 +89,6 @@ impl Admin {
 
     pub(crate) async fn is_backfilling(&self, handlers: &[HandlerId]) -> Result<bool> {
         Ok(!self.unfinished_backfills(handlers).await?.is_empty())
-    }
-
-    /// Those of the handlers whose backfill has yet to make their subscriptions ready and to scan.
-    pub(crate) async fn awaiting_scan(&self, handlers: &[HandlerId]) -> Result<Vec<HandlerId>> {
-        let unfinished = self.unfinished_backfills(handlers).await?.into_iter();
-        let waiting = unfinished.filter(|(_, progress, _)| progress.stage == Stage::Paused);
-        Ok(waiting.map(|(.., handler)| handler).collect())
     }
 
     /// Runs the unfinished backfills of these handlers, except those that another process is working on.
@@ -123,7 +108,7 @@ impl Admin {
     }
 
     /// Explains why an operator cannot pause or resume a whole handler now, if the reason is its backfill.
-    pub(super) async fn backfill_refusal(
+    pub(crate) async fn backfill_refusal(
         &self,
         action: &Action,
         handler: &HandlerId,
@@ -145,7 +130,7 @@ impl Admin {
 
     /// Rejects the pause of a handler that was found paused, if a backfill will end that pause or has ended it. The pause
     /// is read last, because the backfill can finish between the two reads.
-    pub(super) async fn require_lasting_pause(&self, action: &Action) -> Result {
+    pub(crate) async fn require_lasting_pause(&self, action: &Action) -> Result {
         let Action::Pause(PauseTarget { handler, key: None }) = action else {
             return Ok(());
         };
@@ -187,7 +172,7 @@ impl Admin {
     }
 
     /// The backfills in the audit log, newest first, including at least those that began at or after `since`.
-    pub(super) async fn backfills(&self, since: Timestamp) -> Result<Vec<Found>> {
+    async fn backfills(&self, since: Timestamp) -> Result<Vec<Found>> {
         let (mut found, mut before): (Vec<Found>, Option<u64>) = (Vec::new(), None);
         loop {
             let records = self.store().records(before, MAX_PAGE).await?;
@@ -208,7 +193,7 @@ impl Admin {
         }
     }
 
-    pub(super) async fn plan_backfill(
+    pub(crate) async fn plan_backfill(
         &self,
         plan: &mut Plan,
         handler: &HandlerId,
@@ -241,7 +226,7 @@ impl Admin {
         ]);
         // An age that equals the retention was converted to a time just before the plan.
         let is_earlier = |since: Timestamp, kept: Timestamp| kept.since(since).as_secs() >= 60;
-        let kept_since = Records::read(self.store())
+        let kept_since = Records::read(self.store.state())
             .await?
             .agreed(plan.at)
             .completed_before(plan.at);
@@ -255,14 +240,18 @@ impl Admin {
         }
         if handler.is_route() {
             let sources = self.publishing_sources().await?;
-            if sources.is_empty() {
+            let has_left: bool = subscriptions.iter().any(|one| one.details.left.is_some());
+            if sources.is_empty() && !has_left {
                 return Err(Error::configuration(format!(
                     "cannot backfill the route `{handler}`, because no recent event was routed, so published events cannot be told from received ones: try again after the next routed event, or use `relaybus deliver` for single events"
                 )));
             }
+            let of_sources: String = sources
+                .iter()
+                .map(|one| format!(" or are from {one}"))
+                .collect();
             plan.notes.push(format!(
-                "only events from {}, so that no received event returns to the broker",
-                sources.join(", ")
+                "only published events that had no delivery{of_sources}, so that no received event returns to the broker"
             ));
         }
         plan.warnings.push(format!(
@@ -271,7 +260,7 @@ impl Admin {
         self.warn_of_standstill(plan, handler).await
     }
 
-    pub(super) async fn next_backfill_change(
+    pub(crate) async fn next_backfill_change(
         &self,
         progress: &mut Progress,
         handler: &HandlerId,
@@ -313,18 +302,17 @@ impl Admin {
     /// Fixes the event types, and waits until neither publishers nor workers can interfere with the scan.
     async fn prepare_scan(&self, progress: &mut Progress, handler: &HandlerId) -> Result {
         let subscriptions = self.required_subscriptions(handler).await?;
-        if subscriptions.iter().any(|one| !one.is_ready) {
-            self.confirm_awaited_subscriptions(handler).await?;
+        if !subscriptions.iter().all(is_registered) {
+            announce(self.subscription_store(), self.clock.as_ref(), TIMEOUT).await?;
         }
         progress.types = subscriptions
             .into_iter()
             .map(|one| one.event_type)
             .collect();
+        self.catch_up(|one| progress.types.contains(&one.event_type))
+            .await?;
         if handler.is_route() {
             progress.sources = self.publishing_sources().await?;
-            progress
-                .sources
-                .extend(progress.adoption.iter().map(|one| one.source.clone()));
         }
         let workers = self.workers().await?;
         let intervals = workers
@@ -344,20 +332,33 @@ impl Admin {
         if !left.is_zero() {
             self.clock.sleep(left).await;
         }
+        // The backfill is an answer, and its pause now holds the handler.
+        self.forget_left(handler).await
+    }
+
+    pub(crate) async fn plan_skip_backfill(&self, plan: &mut Plan, handler: &HandlerId) -> Result {
+        let subscriptions: Vec<Subscription> = self.required_subscriptions(handler).await?;
+        let left = subscriptions
+            .iter()
+            .filter_map(|one| one.details.left.as_ref());
+        let count = Count::Exact(left.map(|left| left.count).sum());
+        plan.count = Some(count);
+        let events: String = counted(count, "event", "events");
+        plan.summary = format!("{events} that had no handler when {handler} subscribed");
+        plan.notes.push(
+            "a later backfill can still deliver them, until retention deletes them".to_owned(),
+        );
         Ok(())
     }
 
-    /// Makes the subscriptions of `handler` ready. The same wait serves all other backfills that have yet to scan, which
-    /// would otherwise each wait for newer transactions.
-    async fn confirm_awaited_subscriptions(&self, handler: &HandlerId) -> Result {
-        let store = self.subscription_store();
-        let mut unready: Vec<Subscription> = store.subscriptions().await?;
-        unready.retain(|one| !one.is_ready);
-        let handlers = Vec::from_iter(unready.iter().map(|one| one.handler.clone()));
-        let waiting: Vec<HandlerId> = self.awaiting_scan(&handlers).await?;
-        unready.retain(|one| one.handler == *handler || waiting.contains(&one.handler));
-        announce(store, self.clock.as_ref()).await?;
-        store.confirm_subscriptions(&unready).await
+    /// Records that the waiting events which the handler has left need no further decision.
+    pub(crate) async fn forget_left(&self, handler: &HandlerId) -> Result {
+        let forgotten = edit(self.subscription_store(), |one| {
+            if one.handler == *handler && one.details.mark.is_none() {
+                (one.details.left, one.is_ready) = (None, true);
+            }
+        });
+        forgotten.await.map(drop)
     }
 
     async fn scan(
@@ -367,26 +368,16 @@ impl Admin {
         since: Option<Timestamp>,
     ) -> Result<NextChange> {
         let store = self.subscription_store();
-        let adoption = progress.adoption.as_ref();
-        let from = adoption.and_then(Adoption::since);
         let page = store
-            .scan_events(from, progress.place.as_deref(), BATCH)
+            .scan_events(Scan::All, progress.place.as_deref(), BATCH)
             .await?;
-        let adopters = match adoption {
-            Some(_) => self.adopters(&page.items).await?,
-            None => Adopters::default(),
-        };
         progress.selected += page.items.len() as u64;
-        if adoption.is_none() {
-            let of_its_types = page
-                .items
-                .iter()
-                .filter(|one| progress.types.contains(&one.event_type));
-            progress.oldest_at = of_its_types
-                .map(|one| one.stored_at)
-                .chain(progress.oldest_at)
-                .min();
-        }
+        let of_its_types =
+            (page.items.iter()).filter(|one| progress.types.contains(&one.event_type));
+        progress.oldest_at = of_its_types
+            .map(|one| one.stored_at)
+            .chain(progress.oldest_at)
+            .min();
         progress.place = page.next;
         if progress.place.is_none() {
             progress.stage = Stage::Scanned;
@@ -394,39 +385,31 @@ impl Admin {
         let is_missing = |event: &EventSummary| {
             progress.types.contains(&event.event_type)
                 && since.is_none_or(|since| event.stored_at >= since)
-                && !event.handlers.contains(handler)
-                && adoption.is_none_or(|one| one.takes(event, &adopters))
+                && event.lacks(handler)
         };
         let missing = page.items.into_iter().filter(is_missing);
         let (erased, intact): (Vec<EventSummary>, Vec<EventSummary>) =
             missing.partition(|event| event.is_erased);
         progress.skipped += erased.len() as u64;
         let mut ids = Vec::from_iter(intact.iter().map(|event| event.id.clone()));
-        if handler.is_route() && !ids.is_empty() {
-            let of_any_source: HashSet<&EventId> = intact
-                .iter()
-                .filter(|event| adoption.is_some_and(|one| one.takes_any_source(event, &adopters)))
-                .map(|event| &event.id)
-                .collect();
-            let is_published = |event: &Envelope| {
-                let has_source = |source: &String| **source == *event.source;
-                event.headers.get(RECEIVED_HEADER).is_none()
-                    && (of_any_source.contains(&event.id)
-                        || progress.sources.iter().any(has_source))
-            };
-            let mut published: HashSet<EventId> = HashSet::new();
-            each_event(self.store(), &ids, |event| {
-                published.extend(is_published(&event.envelope).then_some(event.envelope.id));
+        if handler.is_route() {
+            let doubtful = intact.iter().filter(|event| !event.handlers.is_empty());
+            let doubtful = Vec::from_iter(doubtful.map(|event| event.id.clone()));
+            let mut foreign: HashSet<EventId> = HashSet::new();
+            each_event(self.store(), &doubtful, |event| {
+                if !(progress.sources.iter()).any(|source| **source == *event.envelope.source) {
+                    foreign.insert(event.envelope.id);
+                }
             })
             .await?;
-            ids.retain(|id| published.contains(id));
+            ids.retain(|id| !foreign.contains(id));
         }
         let change = Change::Deliver(handler.clone(), ids);
         Ok(NextChange::One(change))
     }
 
     /// The sources of the newest events that a route has had.
-    pub(super) async fn publishing_sources(&self) -> Result<Vec<String>> {
+    async fn publishing_sources(&self) -> Result<Vec<String>> {
         let newest = self
             .store()
             .events(EventSearch::Newest(None), SOURCE_SAMPLE)

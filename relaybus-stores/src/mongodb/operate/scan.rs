@@ -1,0 +1,195 @@
+//! Scans the events for catch-ups and backfills.
+//!
+//! A document does not show when it was committed, so a mark is a cluster time, and a change stream lists the events that
+//! were inserted from then on. The scan first writes a dummy document, and ends when the stream reports it.
+
+use std::time::Duration;
+
+use mongodb::bson::{self, Document, RawDocumentBuf, doc, oid::ObjectId, rawdoc};
+use mongodb::options::{ReadConcern, ReadPreference};
+use relaybus::__private::Escaped;
+use relaybus::event::EventType;
+use relaybus::store::StoreTransaction;
+use relaybus::store::operate::{Page, invalid_cursor};
+use relaybus::store::subscriptions::{EventSummary, Scan};
+use relaybus::{Error, Result, clock::Timestamp};
+
+use super::Operator;
+use super::cursor::IndexRange;
+use crate::mongodb::connection::PRIMARY;
+use crate::mongodb::connection::server::TIMEOUT;
+use crate::mongodb::encoding::documents::Row;
+use crate::mongodb::error::{HISTORY_LOST, UNAUTHORIZED, code_in, malformed};
+
+const SCANNING: &str = "read events";
+/// The server's default of `transactionLifetimeLimitSeconds`, which only a monitoring role can read.
+const DEFAULT_LIFETIME: i32 = 60;
+
+impl Operator {
+    pub(super) async fn scan(
+        &self,
+        scan: Scan<'_>,
+        after: Option<&str>,
+        limit: usize,
+    ) -> Result<Page<EventSummary>> {
+        let since: i64 = match scan {
+            Scan::All | Scan::Waiting(_) => i64::MIN,
+            Scan::Since(time) => time.as_micros(),
+            Scan::CommittedAfter(mark) => {
+                let mark: bson::Timestamp = parse(mark)?;
+                let is_stream = |cursor: &&str| cursor.contains(' ');
+                if after.as_ref().is_none_or(is_stream) {
+                    match self.inserted_since(mark, after, limit).await {
+                        Err(error)
+                            if matches!(code_in(&error), Some(HISTORY_LOST | UNAUTHORIZED)) =>
+                        {
+                            tracing::warn!(error = %Escaped(&error), "no change stream shows which events followed a new subscription, so its handler also gets those of the preceding transaction lifetime");
+                        }
+                        page => return page,
+                    }
+                }
+                let at: Timestamp = Timestamp::EPOCH.after(Duration::from_secs(mark.time.into()));
+                let since = Scan::Since(at.before(self.transaction_lifetime().await));
+                return Box::pin(self.scan(since, after.filter(|one| !is_stream(one)), limit))
+                    .await;
+            }
+        };
+        let by_age = IndexRange {
+            index: "age",
+            filter: doc! { "at": { "$gte": since } },
+            order: &["at", "n"],
+            direction: 1,
+        };
+        let fields = doc! { "$project": { "at": 1, "n": 1, "t": 1, "hs": 1, "hd": 1 } };
+        let page = self.page_of(vec![by_age], fields, after, limit);
+        let Page { items, next } = self.with_query_permit(page).await?;
+        let mut items = Vec::from_iter(items.into_iter().filter_map(summary));
+        if let Scan::Waiting(types) = scan {
+            items.retain(|one| one.handlers.is_empty() && types.contains(&one.event_type));
+        }
+        Ok(Page { items, next })
+    }
+
+    /// A mark for everything that commits from now on.
+    pub(super) async fn next_cluster_time(&self) -> Result<String> {
+        let ping = self
+            .db
+            .connections
+            .command(doc! { "ping": 1 })
+            .into_future();
+        let pong: Document = self
+            .db
+            .connections
+            .call("reach MongoDB", TIMEOUT, ping)
+            .await?;
+        let last: bson::Timestamp = pong.get_timestamp("operationTime").map_err(malformed)?;
+        Ok(format!(
+            "{}.{}",
+            last.time,
+            last.increment.saturating_add(1)
+        ))
+    }
+
+    /// How long a transaction can stay open. The server looks for expired ones every half of its limit.
+    pub(super) async fn transaction_lifetime(&self) -> Duration {
+        const LIMIT: &str = "transactionLifetimeLimitSeconds";
+        let admin = self.db.connections.database().client().database("admin");
+        let asked = admin
+            .run_command(doc! { "getParameter": 1, LIMIT: 1 })
+            .selection_criteria(PRIMARY);
+        let told = self
+            .db
+            .connections
+            .call(SCANNING, TIMEOUT, asked.into_future())
+            .await;
+        let seconds: Option<i32> = told.ok().and_then(|told| told.get_i32(LIMIT).ok());
+        Duration::from_secs(seconds.unwrap_or(DEFAULT_LIFETIME).unsigned_abs().into()) * 3 / 2
+    }
+
+    /// A cursor has the id of the dummy document, and the cluster time at which the next page begins.
+    async fn inserted_since(
+        &self,
+        mark: bson::Timestamp,
+        after: Option<&str>,
+        limit: usize,
+    ) -> Result<Page<EventSummary>> {
+        let (end, mut at): (ObjectId, bson::Timestamp) =
+            match after.and_then(|text| text.split_once(' ')) {
+                Some((end, at)) => (end.parse().map_err(|_| invalid_cursor(end))?, parse(at)?),
+                None => (self.write_dummy().await?, mark),
+            };
+        let connections = &self.db.connections;
+        let wanted = doc! { "operationType": "insert", "$or": [{ "fullDocument.at": { "$exists": true } }, { "fullDocument._id": end }] };
+        let fields = doc! { "clusterTime": 1, "fullDocument": { "_id": 1, "at": 1, "t": 1, "hs": 1, "hd": 1 } };
+        let watch = (connections.outbox().watch())
+            .pipeline([doc! { "$match": wanted }, doc! { "$project": fields }])
+            .selection_criteria(ReadPreference::Primary.into())
+            .read_concern(ReadConcern::majority())
+            .start_at_operation_time(at);
+        let stream = connections
+            .call(SCANNING, TIMEOUT, watch.into_future())
+            .await?;
+        let (mut stream, mut items) = (stream.with_type::<Document>(), Vec::new());
+        while stream.is_alive() {
+            let Some(change) = connections
+                .call(SCANNING, TIMEOUT, stream.next_if_any())
+                .await?
+            else {
+                continue;
+            };
+            let inserted: &Document = change.get_document("fullDocument").map_err(malformed)?;
+            if inserted.get_object_id("_id").is_ok_and(|id| id == end) {
+                return Ok(Page { items, next: None });
+            }
+            let previous = std::mem::replace(
+                &mut at,
+                change.get_timestamp("clusterTime").map_err(malformed)?,
+            );
+            if items.len() >= limit.max(1) && at != previous {
+                let next = Some(format!("{end} {}.{}", at.time, at.increment));
+                return Ok(Page { items, next });
+            }
+            let raw = RawDocumentBuf::try_from(inserted).map_err(malformed)?;
+            items.extend(summary(Row::read(&raw).map_err(malformed)?));
+        }
+        Err(Error::store_retryable(
+            format!("could not {SCANNING}, because the outbox was dropped or renamed: try again"),
+            "the change stream has ended",
+        ))
+    }
+
+    async fn write_dummy(&self) -> Result<ObjectId> {
+        let (id, mut transaction) = (
+            ObjectId::new(),
+            self.transactions.begin_internal(None).await?,
+        );
+        let mut commands = self
+            .db
+            .connections
+            .commands(SCANNING)
+            .inside(&mut transaction);
+        commands.insert(&[rawdoc! { "_id": id }]).await?;
+        commands.delete(vec![doc! { "_id": id }]).await?;
+        transaction.commit().await?;
+        Ok(id)
+    }
+}
+
+fn parse(text: &str) -> Result<bson::Timestamp> {
+    let numbers = text
+        .split_once('.')
+        .and_then(|(time, increment)| time.parse().ok().zip(increment.parse().ok()));
+    let (time, increment) = numbers.ok_or_else(|| invalid_cursor(text))?;
+    Ok(bson::Timestamp { time, increment })
+}
+
+fn summary(row: Row) -> Option<EventSummary> {
+    let (event_type, headers) = (EventType::stored(row.event_type), row.headers.as_deref());
+    Some(EventSummary::new(
+        row.event_id?,
+        event_type,
+        row.stored_at?,
+        row.handlers,
+        headers,
+    ))
+}

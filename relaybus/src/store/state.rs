@@ -1,0 +1,48 @@
+//! The store interface for the small records that buses need in order to work correctly, unlike the workers' reports.
+
+use super::operate::{Answer, Existing};
+
+/// Keeps named records durably: a write that has returned survives the same failures as a published event. Any release may
+/// change this trait.
+pub trait StateStore: Send + Sync {
+    /// Returns the name and the body of every record of this kind, in any order.
+    fn read_state(&self, kind: StateKind) -> Answer<'_, Vec<(String, String)>>;
+
+    /// Saves a record, or deletes it if `body` is `None`. The name is short, and both texts contain only ASCII characters.
+    fn write_state<'a>(
+        &'a self,
+        kind: StateKind,
+        name: &'a str,
+        body: Option<&'a str>,
+        existing: Existing,
+    ) -> Answer<'a, ()>;
+}
+
+/// The kind of a durable record. Stores persist the numeric value, which no
+/// [`ReportKind`](super::operate::ReportKind) has, so both can share a table.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
+#[non_exhaustive]
+pub enum StateKind {
+    /// The state of a recurring event's schedule.
+    Recurring = 8,
+    /// A retention setting of a bus, or the time of the last purge.
+    Retention = 9,
+    /// How far a transport has read a destination.
+    Position = 10,
+    /// The time up to which dead letters have been announced.
+    Announced = 11,
+}
+
+impl dyn StateStore + '_ {
+    /// Saves `value` as JSON.
+    pub(crate) async fn save(
+        &self,
+        kind: StateKind,
+        name: &str,
+        value: &(impl serde::Serialize + Sync),
+        existing: Existing,
+    ) -> crate::Result {
+        let body: String = crate::text::ascii_json(value);
+        self.write_state(kind, name, Some(&body), existing).await
+    }
+}
