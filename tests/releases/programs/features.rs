@@ -9,18 +9,17 @@ use std::sync::Arc;
 use std::task::Poll;
 use std::time::Duration;
 
-use futures_util::future::BoxFuture;
 use relaybus::admin::{Action, Actor, HandlerId, Retries, Subscription};
 use relaybus::bus::{RelayBusBuilder, RetainPayloads, RetentionOptions};
 use relaybus::clock::Timestamp;
 use relaybus::event::{EventId, EventType, Priority, RawPayload};
 use relaybus::recurring::{Recurring, cron};
-use relaybus::store::{EventStore, Settled, Settlement, forward_store};
-use relaybus::transport::{Inbox, ReceiveOutcome, SendRequest, Transport};
+use relaybus::store::{EventStore, Intercepted, Interceptor, Settled, Settlement, StoreSession};
+use relaybus::transport::ReceiveOutcome;
 use relaybus::{BoxError, Envelope, Error, Event, Handler, OnDead, RelayBus, RetryPolicy, Route};
 use serde::{Deserialize, Serialize};
 
-use crate::vocabulary::{Call, Changed, Mail, Mirror, Note, Secret, Text, listing};
+use crate::vocabulary::{Call, Changed, Mail, Mirror, Note, Secret, StubBroker, Text, listing};
 
 type Result<T = ()> = std::result::Result<T, BoxError>;
 
@@ -56,6 +55,7 @@ pub async fn write<S: EventStore>(
     }
     let delayed = api.publish_detached(Note {}).id("note-delayed");
     delayed.delay(CENTURIES).await?;
+    subscribe_without_adoption(&api, HandlerId::from_static("projection"), Note::TYPE).await?;
     let starting = worker(open().await?, RetainPayloads::All).handler(handler::<Call>("retired"));
     subscribe(&starting.durable_subscriptions(true).build()?.any(), &api).await?;
 
@@ -77,6 +77,7 @@ pub async fn write<S: EventStore>(
     tick(open().await?).await?;
     receive_another_version(open().await?).await?;
     interrupt_the_backfill_of_a_route(open().await?, &api).await?;
+    crate::records::write(open).await?;
 
     for line in listing(&api).await? {
         println!("{line}");
@@ -109,7 +110,7 @@ async fn subscribe(worker: &RelayBus, api: &RelayBus) -> Result {
         EventType::from_static("parcel.shipped.v1"),
         api.admin().now().await?,
     );
-    let store = api.store().subscription_store().ok_or("no subscriptions")?;
+    let store = &api.store().parts().subscriptions;
     store.add_subscriptions(&[unconfirmed]).await?;
     Ok(())
 }
@@ -205,6 +206,8 @@ async fn skip_erased_events(store: impl EventStore, api: &RelayBus) -> Result {
     assert_eq!(api.admin().action(5).await?.skipped, 2);
     while api
         .store()
+        .parts()
+        .admin
         .backlog()
         .await?
         .iter()
@@ -253,9 +256,10 @@ async fn interrupt_the_backfill_of_a_route(store: impl EventStore, api: &RelayBu
     publish("refund-missed").await?;
     let route: Route = Route::to("broker", "refunds").event::<Refunded>();
     let handler: HandlerId = route.handler_id()?;
+    subscribe_without_adoption(api, handler.clone(), Refunded::TYPE).await?;
     let relay = RelayBus::builder(store)
         .durable_subscriptions(true)
-        .transport(Arc::new(UnusedBroker))
+        .transport(Arc::new(StubBroker::default()))
         .source("relaybus")
         .route(route)
         .build()?;
@@ -270,7 +274,7 @@ async fn interrupt_the_backfill_of_a_route(store: impl EventStore, api: &RelayBu
             since: None,
         })
         .await?;
-    let log = api.store().operate().ok_or("no audit log")?;
+    let log = &api.store().parts().admin;
     {
         let mut acting = pin!(admin.act(plan, &actor, "new route"));
         while !log.records(None, 1).await?[0].body.contains(r#""sources""#) {
@@ -284,7 +288,15 @@ async fn interrupt_the_backfill_of_a_route(store: impl EventStore, api: &RelayBu
     Ok(())
 }
 
-async fn act(bus: &RelayBus, action: Action) -> Result {
+/// A handler that already has a ready subscription adopts no earlier events when it starts.
+async fn subscribe_without_adoption(api: &RelayBus, id: HandlerId, taken: EventType) -> Result {
+    let ready: [Subscription; 1] = [Subscription::new(id, taken, api.admin().now().await?)];
+    let store = &api.store().parts().subscriptions;
+    store.add_subscriptions(&ready).await?;
+    Ok(store.confirm_subscriptions(&ready).await?)
+}
+
+pub async fn act(bus: &RelayBus, action: Action) -> Result {
     let plan = bus.admin().plan(action).await?;
     bus.admin()
         .act(plan, &Actor::new("maria"), "on call")
@@ -303,10 +315,14 @@ fn publisher(store: impl EventStore, source: &str) -> Result<RelayBus> {
     Ok(bus.build()?.any())
 }
 
-fn worker<S: EventStore>(inner: S, payloads: RetainPayloads) -> RelayBusBuilder<LongLimits<S>> {
-    RelayBus::builder(LongLimits { inner })
+fn worker<S: EventStore>(
+    inner: S,
+    payloads: RetainPayloads,
+) -> RelayBusBuilder<Intercepted<S, LongLimits>> {
+    RelayBus::builder(Intercepted::new(inner, LongLimits))
         .source("writer")
         .seed(1)
+        .durable_subscriptions(false)
         .sealer(Mirror)
         .retention(RetentionOptions::default().payloads(payloads))
         .retry(RetryPolicy {
@@ -335,47 +351,14 @@ fn handler<E: Event>(id: &str) -> Handler {
     })
 }
 
-/// Lets a route subscribe. Its bus stops before the route has a delivery.
-struct UnusedBroker;
-
-impl Transport for UnusedBroker {
-    fn name(&self) -> &str {
-        "broker"
-    }
-
-    fn publish<'a>(&'a self, _: SendRequest<'a>) -> BoxFuture<'a, relaybus::Result> {
-        unreachable!("the route has no delivery")
-    }
-
-    fn subscribe<'a>(&'a self, _: &'a [String], _: Inbox) -> BoxFuture<'a, relaybus::Result> {
-        unreachable!("the bus receives nothing")
-    }
-
-    fn is_ready(&self) -> bool {
-        true
-    }
-
-    fn close(&self) -> BoxFuture<'_, relaybus::Result> {
-        Box::pin(async { Ok(()) })
-    }
-
-    fn force_close(&self) {}
-}
-
 /// Extends each rate limit by centuries. A handler can ask for one year at most, after which the
 /// tests would find the limit expired.
-struct LongLimits<S> {
-    inner: S,
-}
+struct LongLimits;
 
-impl<S: EventStore> EventStore for LongLimits<S> {
-    type Family = S::Family;
-    type Transaction = S::Transaction;
-    type Session = S::Session;
-
+impl Interceptor for LongLimits {
     async fn settle<'a>(
         &'a self,
-        session: &'a mut S::Session,
+        inner: &'a mut dyn StoreSession,
         settlements: &'a [Settlement],
         now: Timestamp,
     ) -> relaybus::Result<Vec<Settled>> {
@@ -386,8 +369,6 @@ impl<S: EventStore> EventStore for LongLimits<S> {
         {
             limit.until = limit.until.after(CENTURIES);
         }
-        self.inner.settle(session, &extended, now).await
+        inner.settle(&extended, now).await
     }
-
-    forward_store!(inner, except settle);
 }

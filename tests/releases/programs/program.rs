@@ -4,6 +4,7 @@
 //! database. `work` and `publish` exit when their standard input closes.
 
 mod features;
+mod records;
 mod vocabulary;
 mod writer;
 

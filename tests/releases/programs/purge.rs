@@ -23,7 +23,7 @@ async fn purge(store: impl EventStore) -> Result<(), BoxError> {
     let mut request: PurgeRequest = PurgeRequest::new(10_000);
     // The cutoff is also later than the due time of every timer.
     request.completed_before = Some("2100-01-01T00:00:00Z".parse()?);
-    println!("{}", store.purge(&request).await?.events);
+    println!("{}", store.parts().retention.purge(&request).await?.events);
     // The MongoDB driver can panic if a client is dropped while the runtime shuts down.
     std::process::exit(0)
 }

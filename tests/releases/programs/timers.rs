@@ -105,7 +105,7 @@ async fn write(bus: &RelayBus) -> Result {
         .max_wait(CENTURIES)
         .await?;
 
-    // This leaves an empty timer, and action 7.
+    // This leaves an empty timer, and an action.
     set("cancelled").await?;
     let admin = bus.admin();
     let plan = admin.plan(Action::cancel_timer("cancelled")).await?;

@@ -1,16 +1,21 @@
-//! The event types, the sealer and the listing that `features.rs` shares with the data tests.
+//! The event types, the stubs and the listing that `features.rs` and `records.rs` share with the data tests.
 
 use std::collections::BTreeMap;
+use std::sync::{Arc, OnceLock};
 
+use futures_util::future::BoxFuture;
 use relaybus::event::Priority;
 use relaybus::seal::Sealer;
-use relaybus::store::{DeliveryQuery, EventQuery};
+use relaybus::store::{DeliveryQuery, EventQuery, EventStore};
+use relaybus::transport::{Inbox, SendRequest, Transport};
 use relaybus::{BoxError, Envelope, Event, RelayBus};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 /// The prefix of the second store, which has scheduling and the data of the opt-in features.
 pub(crate) const PREFIX: &str = "features_";
+/// The scope under which the NATS transport saves a position: its group, its stream and its own name.
+pub(crate) const POSITION_SCOPE: &str = "shipping ORDERS nats";
 
 #[derive(Event, Serialize, Deserialize)]
 #[event("account.changed.v1")]
@@ -30,6 +35,10 @@ pub(crate) struct Mail {
 #[derive(Event, Serialize, Deserialize)]
 #[event("note.added.v1")]
 pub(crate) struct Note {}
+
+#[derive(Event, Serialize, Deserialize)]
+#[event("parcel.sent.v1")]
+pub(crate) struct Parcel {}
 
 #[derive(Event, Serialize, Deserialize)]
 #[event("secret.stored.v1")]
@@ -55,6 +64,57 @@ impl Sealer for Mirror {
     fn open(&self, _: &Envelope, sealed: &str) -> Result<String, BoxError> {
         Ok(sealed.chars().rev().collect())
     }
+}
+
+/// Lets a route subscribe, and keeps a receiver's inbox. It carries no messages.
+#[derive(Default)]
+pub(crate) struct StubBroker(OnceLock<Inbox>);
+
+impl Transport for StubBroker {
+    fn name(&self) -> &str {
+        "broker"
+    }
+
+    fn publish<'a>(&'a self, _: SendRequest<'a>) -> BoxFuture<'a, relaybus::Result> {
+        unreachable!("the route has no delivery")
+    }
+
+    fn subscribe<'a>(&'a self, _: &'a [String], inbox: Inbox) -> BoxFuture<'a, relaybus::Result> {
+        self.0.get_or_init(|| inbox);
+        Box::pin(async { Ok(()) })
+    }
+
+    fn is_ready(&self) -> bool {
+        true
+    }
+
+    fn close(&self) -> BoxFuture<'_, relaybus::Result> {
+        Box::pin(async { Ok(()) })
+    }
+
+    fn force_close(&self) {}
+}
+
+/// Starts a bus that only receives, and returns it with the inbox that its transport got.
+pub(crate) async fn receiver(store: impl EventStore) -> Result<(RelayBus, Inbox), BoxError> {
+    let broker: Arc<StubBroker> = Arc::default();
+    let bus = RelayBus::builder(store)
+        .transport(broker.clone())
+        .receive_from("broker", ["orders.>"])
+        .build()?;
+    bus.start().await?;
+    Ok((bus.any(), broker.0.get().ok_or("no inbox")?.clone()))
+}
+
+/// A position in the format of the NATS transport.
+pub(crate) fn position() -> Value {
+    json!({
+        "filter": "orders.>",
+        "streamCreated": "2027-01-05T18:48:05.123456789Z",
+        "sequence": 42,
+        "time": 1_799_174_885_123_i64,
+        "accounted": 40,
+    })
 }
 
 /// Describes everything in the store, with one value for each item.

@@ -156,7 +156,7 @@ async fn interrupt_a_discard(bus: &RelayBus) -> Result {
         .after(Duration::from_secs(86_400));
     purge.completed_before = Some(tomorrow);
     for _ in 0..5 {
-        bus.store().purge(&purge).await?;
+        bus.store().parts().retention.purge(&purge).await?;
     }
     Ok(())
 }

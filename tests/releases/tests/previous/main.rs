@@ -12,7 +12,6 @@
 )]
 
 mod compile;
-#[cfg(feature = "manual")]
 mod manual;
 mod process;
 mod scheduling;
@@ -35,7 +34,7 @@ use serde::{Deserialize, Serialize};
 use process::{PROGRAM, Process};
 
 /// The release that runs beside the current code.
-const PREVIOUS: &str = "0.11.0";
+const PREVIOUS: &str = "0.12.0";
 /// Enough ordering keys that two workers each get some, however they divide the lanes.
 const ACCOUNTS: u64 = 12;
 /// How many events a worker must handle before the test moves to its next phase.

@@ -1,36 +1,14 @@
 //! The manual and the examples of the previous release compile against the working tree.
-//!
-//! `rustc` only type-checks them, with the libraries that this test was built with. Those have the
-//! features that the examples need only in a build with `--workspace --all-features`.
+//! `rustc` only type-checks them.
 
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::process::Command;
 
 use crate::{PREVIOUS, compile};
 
 /// The changes that users of the previous release must make, as (file in the archive, old text, new text, name).
 /// The name is the part of the old text that the changelog's upgrade steps mention.
-const EDITS: &[(&str, &str, &str, &str)] = &[
-    (
-        "examples/mail-outbox/src/inspect.rs",
-        "statistics().await?.completed,",
-        "statistics().await?.completed.unwrap_or(0),",
-        "statistics()",
-    ),
-    (
-        "examples/mail-outbox/src/cli/main.rs",
-        "store().verify()",
-        "admin().verify()",
-        "store().verify()",
-    ),
-    (
-        "docs/brokers.md",
-        ".ordered_batches(true)",
-        "",
-        "ordered_batches",
-    ),
-];
+const EDITS: &[(&str, &str, &str, &str)] = &[];
 
 /// The crates in `examples`, each after its dependencies, as (crate name, root file, argument for `rustc`).
 /// `hello` is the README's program.
@@ -66,21 +44,17 @@ fn the_previous_manual_and_examples_compile() {
     let folder = tempfile::tempdir().unwrap();
     let root = folder.path();
     let archive = package.join(PREVIOUS).join("manual.tar.xz");
-    compile::run(
-        Command::new("tar")
-            .arg("-xf")
-            .arg(archive)
-            .current_dir(root),
-    );
+    compile::unpack(&archive, root);
     apply_edits(root, &package.join("../../CHANGELOG.md"));
 
-    let (deps, mut libraries) = compile::libraries_of_this_test();
+    let mut compiler = compile::Compiler::new(root, &FEATURES);
     let mut check = |name: &str, source: &Path, kind: &str| {
-        let mut rustc = compile::rustc(&FEATURES, &libraries, [root, &deps]);
+        let mut rustc = compiler.rustc();
         rustc.args(["--emit=metadata", "--crate-name", name, kind]);
         compile::run(rustc.arg(source));
         if kind == LIB {
-            libraries.insert(name.to_owned(), root.join(format!("lib{name}.rmeta")));
+            let file: PathBuf = root.join(format!("lib{name}.rmeta"));
+            compiler.libraries.push((name.to_owned(), file));
         }
     };
 
