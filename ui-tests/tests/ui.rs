@@ -6,7 +6,7 @@
 use std::process::{Command, Stdio};
 
 /// The pinned compiler version that produced the expected outputs.
-const TOOLCHAIN: &str = "rustc 1.95.0 ";
+const TOOLCHAIN: &str = "rustc 1.100.1 ";
 /// The flags with which trybuild compiles the cases. It first checks their dependencies with other flags, and so checks
 /// them twice, unless the environment overrides both sets.
 const FLAGS: &str = "--cfg\x1ftrybuild\x1f--verbose\x1f-A\x1fdead_code\x1f--diagnostic-width=140";
