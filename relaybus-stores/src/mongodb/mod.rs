@@ -226,10 +226,6 @@ use retention::Retention;
 use schema::Schema;
 use transaction::Transactions;
 
-/// The connection pool size of a MongoDB client that the store creates, unless the URL sets `maxPoolSize`. It is large
-/// because each write occupies a connection until a majority of the replica set has acknowledged it.
-const CONNECTIONS: u32 = 100;
-
 /// The MongoDB store. See the [module documentation](self) for its guarantees.
 ///
 /// Cloning is cheap, and all clones share the same client. Several buses can use clones of one store. When the last of
@@ -372,15 +368,10 @@ impl MongoOptions {
     /// Boxed outside an `async fn`, so that this crate compiles it.
     fn connect_to(self, url: &str) -> BoxFuture<'_, Result<MongoStore>> {
         Box::pin(async move {
-            if crate::urls::has_misplaced_password(url) {
-                return Err(relaybus::Error::configuration(connection::url::INVALID));
-            }
-            let of_url = |error| connection::url::error_of(url, error);
-            let mut options = ClientOptions::parse(url).await.map_err(of_url)?;
-            options
-                .max_pool_size
-                .get_or_insert(CONNECTIONS.max(options.min_pool_size.unwrap_or(0)));
-            MongoStore::open(self, &Client::with_options(options).map_err(of_url)?, true)
+            let options: ClientOptions = connection::url::client_options(url).await?;
+            let client: Client = Client::with_options(options)
+                .map_err(|error| connection::url::error_of(url, error))?;
+            MongoStore::open(self, &client, true)
         })
     }
 }

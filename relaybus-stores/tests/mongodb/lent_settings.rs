@@ -227,21 +227,13 @@ async fn custom_transaction_options_apply_but_handlers_keep_the_majority_write_c
     check_transactions(url(), options, intended).await;
 }
 
+/// The driver does not reveal a client's other options, so a unit test of the store compares those.
 #[tokio::test]
-async fn client_options_differ_from_the_drivers_defaults_only_as_documented() {
-    let cases: [(String, Intended); 3] = [
-        (url().to_owned(), POOL),
-        (url_with(PARAMETERS), POOL),
-        (url_with("maxPoolSize=7"), &[]),
-    ];
-    for (url, intended) in cases {
+async fn the_lent_database_has_the_concerns_and_the_read_preference_of_its_url() {
+    for url in [url().to_owned(), url_with(PARAMETERS)] {
         let default: Client = Client::with_uri_str(&url).await.unwrap();
-        let defaults: Settings = fields(&default, "ClientOptions");
-        assert!(defaults.contains_key("retry_writes"), "{defaults:?}");
         let store = MongoOptions::new().database("shop").connect(&url).await;
         let store: MongoStore = store.unwrap();
-        let lent: Settings = fields(store.client(), "ClientOptions");
-        assert_differences(&defaults, &lent, &[intended]);
         let [lent, default] = [store.db(), &default.database("shop")].map(|db| {
             let options = (
                 db.read_concern(),
