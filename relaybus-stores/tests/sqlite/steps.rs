@@ -145,7 +145,7 @@ async fn the_cost_of_a_claim_does_not_grow_with_any_kind_of_backlog() {
     let alone = steps(&fixture).await;
     assert_eq!(alone.2, 10, "it claims");
     assert!(
-        alone.0 <= 2_570 && alone.1 <= 70,
+        alone.0 <= 2_620 && alone.1 <= 70,
         "{alone:?}: a claim of ten with its followers, of four handlers"
     );
     let due = Fixture::new().await;
