@@ -238,9 +238,7 @@ impl Pass<'_> {
                 self.queues.push(vec![due]);
             }
         }
-        (self.rejections < MAX_REJECTIONS)
-            .then_some(())
-            .ok_or(error)
+        (self.rejections < MAX_REJECTIONS).ok_or(error)
     }
 
     async fn queue_for_keys(&mut self) -> Result {

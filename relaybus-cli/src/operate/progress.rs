@@ -1,6 +1,5 @@
 //! Prints the progress of a backfill or an erasure on standard error while it runs.
 
-use std::convert::Infallible;
 use std::io::{Write, stderr};
 use std::time::Duration;
 
@@ -33,7 +32,7 @@ pub(super) async fn with_progress(
     }
 }
 
-async fn report(admin: &Admin, action: &Action, mut number: Option<u64>) -> Infallible {
+async fn report(admin: &Admin, action: &Action, mut number: Option<u64>) -> ! {
     let (clock, mut printed) = (SystemClock::default(), String::new());
     clock.sleep(FIRST_POLL).await;
     loop {

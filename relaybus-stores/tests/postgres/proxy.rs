@@ -212,7 +212,7 @@ async fn requests(
             }
             if matches!(message[0], b'S' | b'Q') {
                 let count_down = |counter: &AtomicU64| {
-                    counter.fetch_update(Ordering::SeqCst, Ordering::SeqCst, |left| {
+                    counter.try_update(Ordering::SeqCst, Ordering::SeqCst, |left| {
                         left.checked_sub(1)
                     }) == Ok(1)
                 };

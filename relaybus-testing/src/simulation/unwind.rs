@@ -4,6 +4,7 @@
 //! already unwinding, so the handler is polled inside a destructor that an outer unwinding runs.
 
 use std::cell::Cell;
+use std::mem::DropGuard;
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 
 thread_local! {
@@ -20,7 +21,7 @@ pub(super) fn scope<T>(mut work: impl FnMut() -> T) -> Option<T> {
     }
     let mut result = None;
     let _ = catch_unwind(AssertUnwindSafe(|| {
-        let _guard = OnDrop(|| {
+        let _guard = DropGuard::new((), |()| {
             MAY_LEAVE.set(true);
             result = Some(catch_unwind(AssertUnwindSafe(&mut work)));
             MAY_LEAVE.set(false);
@@ -37,13 +38,5 @@ pub(super) fn scope<T>(mut work: impl FnMut() -> T) -> Option<T> {
 pub(super) fn leave() {
     if MAY_LEAVE.take() {
         resume_unwind(Box::new(Left));
-    }
-}
-
-struct OnDrop<F: FnMut()>(F);
-
-impl<F: FnMut()> Drop for OnDrop<F> {
-    fn drop(&mut self) {
-        self.0();
     }
 }

@@ -15,7 +15,5 @@ pub(crate) async fn subscribe_once<T>(
         subscribe
     };
     subscription.get_or_try_init(first).await?;
-    is_first
-        .then_some(())
-        .ok_or_else(|| Error::configuration(refusal()))
+    is_first.ok_or_else(|| Error::configuration(refusal()))
 }

@@ -146,7 +146,7 @@ impl Interceptor for Slow {
                 pass(ms(500)).await;
                 let counted = |left: usize| left.checked_sub(1);
                 self.writes_left
-                    .fetch_update(SeqCst, SeqCst, counted)
+                    .try_update(SeqCst, SeqCst, counted)
                     .is_err()
             }
             "sessions" => self.hides_sessions.load(SeqCst),
