@@ -53,10 +53,14 @@
 //!
 //! # Subscriptions
 //!
-//! Publishers cache the subscriptions' version for two seconds, so `start` waits that long for a new subscription, and then
+//! Publishers cache the subscriptions' version for two seconds, so a new subscription's catch-up waits that long, and then
 //! for open transactions. MongoDB does not report what a transaction has written, so this includes read-only transactions, in
-//! every database of the deployment. A crashed client's transaction keeps a new handler paused until it is aborted.
+//! every database of the deployment. A crashed client's transaction delays a new handler until it is aborted.
 //! `relaybus unsubscribe` waits for the same transactions.
+//!
+//! Without the privilege `inprog`, a user sees only its own transactions. If any process has ever used the store as another
+//! user, the wait therefore lasts 1.5 times the server's `transactionLifetimeLimitSeconds`. A user that cannot read that
+//! parameter assumes its default of 60.
 //!
 //! A publish that writes a single document uses no transaction, so a subscribing worker cannot wait for it. If that write
 //! stalls while a worker subscribes, the publisher adds the missing delivery before the call returns. If the publisher crashes

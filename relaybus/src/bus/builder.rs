@@ -357,8 +357,8 @@ impl<S: EventStore> RelayBusBuilder<S> {
         self
     }
 
-    /// Sets what happens when a published event has no handler and no route. By default, the bus stores the event and
-    /// logs a warning.
+    /// Sets what happens when a published event has no handler and no route. By default, the bus logs a warning and
+    /// stores the event, which [waits for the first one](crate::docs::subscriptions#events-that-wait-for-a-handler).
     pub fn unrouted_events(mut self, policy: UnroutedEvents) -> Self {
         self.options.unrouted = policy;
         self
@@ -499,7 +499,7 @@ impl<S: EventStore> RelayBusBuilder<S> {
     ///
     /// Workers also read each other's reports. **Without them, healthy events can become dead letters**: a broken worker
     /// does not pass its retries on, and an old worker does not leave a new event type to a newer one, unless that has subscribed.
-    /// The admin tools then also miss crashes, impaired workers, failing or overdue handlers, missed events, and lock waits on your
+    /// The admin tools then also miss crashes, impaired workers, failing or overdue handlers, and lock waits on your
     /// own tables.
     #[doc(alias = "metrics")]
     pub fn reports(mut self, reports: bool) -> Self {

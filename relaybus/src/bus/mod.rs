@@ -209,8 +209,8 @@ impl<S: EventStore> RelayBus<S> {
         Box::pin(async move { cancel_timer(&*self.store, tx, &name, self.engine.now()).await })
     }
 
-    /// Stores an event from an external source and delivers it to the local handlers of its type. Events are
-    /// deduplicated by id.
+    /// Stores an event from an external source and delivers it to the handlers of its type, or keeps it for the first
+    /// one. Events are deduplicated by source and id.
     ///
     /// # Errors
     /// Returns `RELAYBUS_INVALID_ENVELOPE` if the event can never be stored, and `RELAYBUS_EVENT_ID_CONFLICT` if its id
@@ -223,11 +223,14 @@ impl<S: EventStore> RelayBus<S> {
     }
 
     /// Starts the bus. It checks the declared catalogs and modules, sets up the store, connects and subscribes to the
-    /// transports, and starts dispatching in background tasks.
+    /// transports, and starts dispatching in background tasks. A new handler [catches up](crate::docs::subscriptions#catching-up)
+    /// in the background.
     ///
     /// # Errors
     /// - `RELAYBUS_CONFIGURATION`, before any I/O, with a list of every declared event that lacks a required handler or
     ///   route.
+    /// - `RELAYBUS_CONFIGURATION` if a [handler's id](crate::docs::handlers#handler-ids) seems to have changed by accident, or
+    ///   belongs to another type.
     /// - An error from the store or a transport. The bus is then idle again, and you can retry `start`.
     /// - `RELAYBUS_LIFECYCLE` if the bus has already been started or stopped.
     ///
@@ -279,10 +282,13 @@ impl<S: EventStore> RelayBus<S> {
     /// attempts that finished. Use it in tests and in processes that have background dispatching disabled.
     ///
     /// Unless `start` has subscribed the handlers, the first call does. A new subscriber also gets the events that were stored
-    /// from one second before this bus was built. The same applies to [`RelayBus::drain`].
+    /// from one second before this bus was built. The call first completes the handlers' catch-up. If an open transaction delays
+    /// that for 30 seconds, or for one second if this bus has published, it runs only the other deliveries. The same applies to
+    /// [`RelayBus::drain`].
     ///
     /// # Errors
-    /// Returns the store's error, or `RELAYBUS_LIFECYCLE` if the bus is stopping or has stopped.
+    /// Returns the store's error, or `RELAYBUS_LIFECYCLE` if the bus is stopping or has stopped. Returns `RELAYBUS_CONFIGURATION`,
+    /// after the other handlers have run, if a handler [needs an answer](crate::docs::subscriptions#events-that-wait-for-a-handler).
     ///
     /// # Cancel safety
     /// Dropping the future cancels the running handlers. Their deliveries then become due again, and the cancelled
@@ -299,8 +305,7 @@ impl<S: EventStore> RelayBus<S> {
     /// The result does not count the dispatcher's attempts.
     ///
     /// # Errors
-    /// Returns the store's error, `RELAYBUS_DRAIN_INCOMPLETE` if deliveries keep becoming due, or
-    /// `RELAYBUS_LIFECYCLE` if the bus is stopping or has stopped.
+    /// Returns the errors of [`RelayBus::run_once`], or `RELAYBUS_DRAIN_INCOMPLETE` if deliveries keep becoming due.
     ///
     /// # Cancel safety
     /// Dropping the future has the same effect as for [`RelayBus::run_once`].
@@ -311,9 +316,12 @@ impl<S: EventStore> RelayBus<S> {
     /// Waits until this started bus has nothing in flight, and a claim that began after the call has found nothing due. A
     /// [job](crate::docs::jobs) calls it between [`start`](Self::start) and [`stop`](Self::stop).
     ///
-    /// It covers all handlers and routes, due timers and ticks, the events that handlers publish meanwhile, and due work
-    /// under a global rate. It does not wait for delays, retries that are not due, pauses, parked keys, a broker's messages
-    /// or another live worker's deliveries. It keeps waiting while the store fails, so bound it with a timeout.
+    /// It covers all handlers and routes, their catch-ups and backfills, due timers and ticks, the events that handlers publish
+    /// meanwhile, and due work under a global rate.
+    ///
+    /// It does not wait for delays, retries that are not due, pauses, parked keys, a broker's messages or another live
+    /// worker's deliveries. It keeps waiting while the store fails or an open transaction delays a catch-up, so bound it with
+    /// a timeout.
     ///
     /// The wait has these limits:
     ///
@@ -334,6 +342,8 @@ impl<S: EventStore> RelayBus<S> {
     /// # Errors
     /// - `RELAYBUS_LIFECYCLE` if the bus is not running, stops meanwhile or has no dispatcher, or if one of its handlers
     ///   calls this method.
+    /// - `RELAYBUS_CONFIGURATION` if a handler [needs an answer](crate::docs::subscriptions#events-that-wait-for-a-handler),
+    ///   after the other handlers have run.
     /// - The error of a failing schedule or of firing timers, after the due deliveries have run.
     /// - The store's error, if a query for the remaining work fails and is not retryable.
     ///
@@ -446,7 +456,8 @@ impl<S: EventStore> RelayBus<S> {
     /// write them. It obeys the retention that other buses have recorded. A running bus also does all this periodically.
     ///
     /// # Errors
-    /// Returns the store's error.
+    /// Returns the store's error. A purge first completes any [catch-up](crate::docs::subscriptions#catching-up), and fails with
+    /// a retryable error if an open transaction delays that for 30 seconds.
     ///
     /// # Cancel safety
     /// If the future is dropped, the remaining expired data is deleted by the next cleanup.

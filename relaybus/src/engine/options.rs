@@ -335,6 +335,8 @@ const MAX_SESSIONS: usize = 32;
 
 /// Which finished events keep their payloads and headers until retention deletes them. See
 /// [`RetentionOptions::payloads`].
+///
+/// An event that has never had a delivery always keeps its payload, because it waits for its type's first handler.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum RetainPayloads {
@@ -383,7 +385,7 @@ impl Default for RetentionOptions {
 
 impl RetentionOptions {
     /// Sets how long an event is kept after its last delivery has completed. This is also the deduplication window for
-    /// event ids. Defaults to 7 days.
+    /// event ids, and the time for which an event without a handler waits for one. Defaults to 7 days.
     ///
     /// An expired event is deleted by the next cleanup, so it can remain for up to one [`RetentionOptions::interval`]
     /// longer.

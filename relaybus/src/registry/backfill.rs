@@ -7,6 +7,9 @@ use std::time::Duration;
 /// Set it with `#[consumer(.., backfill = "7d")]` or [`Handler::backfill`](crate::Handler::backfill). It requires
 /// [durable subscriptions](crate::bus::RelayBusBuilder::durable_subscriptions). Only events that retention has not yet
 /// deleted can be delivered.
+///
+/// Without this setting, a handler gets only the past events that
+/// [wait for their type's first handler](crate::docs::subscriptions#events-that-wait-for-a-handler), and may ask first.
 #[doc(alias("replay", "catch up"))]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]

@@ -11,6 +11,7 @@
 //! | [`Outbox`], [`StoreSession`] | Dispatching, and publishing without a transaction |
 //! | [`RetentionStore`] | Purging and erasing |
 //! | [`SubscriptionStore`](subscriptions::SubscriptionStore) | Durable subscriptions |
+//! | [`StateStore`] | Small records that must be durable, such as retention settings |
 //! | [`AdminStore`](operate::AdminStore) | Admin queries and actions, and the workers' reports |
 //!
 //! **This interface is not stable.** Any release may change the traits and types that stores implement, including those
