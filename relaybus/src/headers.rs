@@ -122,6 +122,19 @@ impl Headers {
         Self::new(own.chain(more.into_iter().map(|(n, v)| (n.into(), v.into()))))
     }
 
+    /// Appends `member` to the JSON text.
+    pub(crate) fn with_last(&self, member: &str) -> Self {
+        let open = self
+            .as_json()
+            .trim_end()
+            .strip_suffix('}')
+            .map(str::trim_end);
+        Self::stored(match open.filter(|open| !open.ends_with('{')) {
+            Some(others) => format!("{others},{member}}}"),
+            None => format!("{{{member}}}"),
+        })
+    }
+
     /// Returns the other headers if the JSON text ends with `member`.
     pub(crate) fn without_last(&self, member: &str) -> Option<Self> {
         match self.as_json().strip_suffix('}')?.strip_suffix(member)? {

@@ -6,6 +6,7 @@ use std::process::{Child, Stdio};
 use relaybus::admin::{HandlerId, Subscription};
 use relaybus::event::EventType;
 use relaybus::store::EventStore;
+use relaybus::store::subscriptions::Decision;
 use relaybus::{BoxError, DispatcherOptions, Envelope, Event, Handler, RelayBus};
 use relaybus_stores::SqliteStore;
 use serde::{Deserialize, Serialize};
@@ -21,28 +22,25 @@ struct Shipped {}
 
 /// Stores durable subscriptions for `handler` without starting a worker, to simulate a removed handler.
 pub(crate) fn subscribe(evening: &Evening, handler: &str, event_types: &[&str]) {
-    let subscriptions: Vec<Subscription> = add_unconfirmed(evening, handler, event_types);
-    let store: SqliteStore = open(evening);
-    let store = &*store.parts().subscriptions;
-    evening.runtime.block_on(async {
-        store.advance_version().await.unwrap();
-        store.confirm_subscriptions(&subscriptions).await.unwrap();
-    });
+    add(evening, handler, event_types, true);
 }
 
-fn add_unconfirmed(evening: &Evening, handler: &str, event_types: &[&str]) -> Vec<Subscription> {
+fn add(evening: &Evening, handler: &str, event_types: &[&str], is_ready: bool) {
     let store: SqliteStore = open(evening);
     evening.runtime.block_on(async {
         let now = evening.bus.admin().now().await.unwrap();
         let handler = HandlerId::new(handler).unwrap();
-        let subscriptions: Vec<Subscription> = event_types
-            .iter()
-            .map(|name| Subscription::new(handler.clone(), EventType::new(*name).unwrap(), now))
-            .collect();
+        let new = |name: &&str| {
+            Subscription::new(handler.clone(), EventType::new(*name).unwrap(), now)
+                .stored(is_ready, None)
+        };
+        let mut decide = |_: Vec<Subscription>, _: &str| Decision {
+            changed: event_types.iter().map(new).collect(),
+            concerns_publishers: true,
+        };
         let store = &*store.parts().subscriptions;
-        store.add_subscriptions(&subscriptions).await.unwrap();
-        subscriptions
-    })
+        store.change_subscriptions(&mut decide).await.unwrap();
+    });
 }
 
 fn open(evening: &Evening) -> SqliteStore {
@@ -58,7 +56,7 @@ fn json_of(evening: &Evening, command: &str) -> Value {
 fn a_subscription_lists_only_the_workers_that_take_its_event_type() {
     let evening = Evening::on_sqlite();
     subscribe(&evening, "crm.sync", &["customer.updated.v1"]);
-    add_unconfirmed(&evening, "crm.sync", &["customer.deleted.v1"]);
+    add(&evening, "crm.sync", &["customer.deleted.v1"], false);
     let listed: Value = json_of(&evening, "subscriptions crm.sync");
     let summary = |one: &Value| {
         json!([
@@ -81,7 +79,7 @@ fn a_subscription_lists_only_the_workers_that_take_its_event_type() {
     );
     let shown: String = evening.sh(0, "relaybus handlers crm.sync");
     assert!(
-        shown.contains("customer.deleted.v1  registering"),
+        shown.contains("customer.deleted.v1  catching up"),
         "{shown}"
     );
     let rejected: String = evening.sh(2, "relaybus unsubscribe crm.sync --yes");

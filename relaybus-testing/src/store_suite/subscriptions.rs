@@ -1,38 +1,157 @@
-//! Durable subscriptions, and the changes that backfills and unsubscribe actions apply.
+//! Durable subscriptions and state, and the changes that backfills and unsubscribe actions apply.
 
 use relaybus::Error;
 use relaybus::clock::Timestamp;
 use relaybus::event::{EventId, EventType};
-use relaybus::store::operate::{Change, Listing, Step};
-use relaybus::store::subscriptions::Subscription;
-use relaybus::store::{AppendBatch, DeliveryQuery, EventStore, HandleOf, StoreTransaction};
+use relaybus::store::operate::{Change, Existing, Listing, Step};
+use relaybus::store::subscriptions::{Decision, Scan, Subscription, SubscriptionStore};
+use relaybus::store::{
+    AppendBatch, DeliveryQuery, EventStore, HandleOf, StateKind, StoreTransaction,
+};
 
 use super::StoreFactory;
 use super::kit::{Draft, Rig, at, batch, begin, event, handler, ids};
 
-/// Adding keeps what exists, confirming skips what does not exist, and removing touches nothing else.
-pub async fn subscriptions_are_added_confirmed_and_removed<F: StoreFactory>(f: &F) {
+/// A change replaces only what it lists and advances the version only if asked, a renewal skips what does not exist, and
+/// removing touches nothing else.
+pub async fn subscriptions_are_changed_renewed_and_removed<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     let store = &*rig.store().parts().subscriptions;
-    let of = |name: &str, event_type: &'static str, second: i64| {
-        Subscription::new(
-            handler(name),
-            EventType::from_static(event_type),
-            at(second),
-        )
-    };
     let first = [of("h", "a", 0), of("h", "b", 0), of("i", "a", 0)];
-    store.add_subscriptions(&first).await.unwrap();
-    let seen = [of("h", "a", 1), of("never", "a", 1)];
-    store.confirm_subscriptions(&seen).await.unwrap();
-    store.add_subscriptions(&[of("h", "a", 2)]).await.unwrap();
+    let before: i64 = store.version().await.unwrap();
+    put(store, &first, true).await;
+    let version: i64 = store.version().await.unwrap();
+    assert_ne!(version, before);
+    let described = |second: i64| of("h", "a", second).stored(true, Some(r#"{"origin":"a::B"}"#));
+    put(store, &[described(0)], false).await;
+    assert_eq!(store.version().await.unwrap(), version);
+    let seen = [of("h", "a", 1), of("i", "a", 1), of("never", "a", 1)];
+    store.renew_subscriptions(&seen).await.unwrap();
     store.remove_subscriptions(&first[1..2]).await.unwrap();
     let mut stored = store.subscriptions().await.unwrap();
     stored.sort_by_key(|one| one.handler.clone());
-    let mut ready = of("h", "a", 1);
-    ready.is_ready = true;
-    assert_eq!(stored, [ready, of("i", "a", 0)]);
+    assert_eq!(stored, [described(1), of("i", "a", 1)]);
     rig.close().await;
+}
+
+/// Of several changes that each add a subscription only if none exists, exactly one does.
+pub async fn concurrent_changes_of_subscriptions_see_each_other<F: StoreFactory>(f: &F) {
+    let mut rig = Rig::open(f).await;
+    let (other, third) = (rig.another().await, rig.another().await);
+    for event_type in ["a", "b", "c", "d", "e"] {
+        let add_first = async |store: &dyn SubscriptionStore, name: &str| {
+            let own: Subscription = of(name, event_type, 0);
+            store.prepare_handlers(&[handler(name)]).await.unwrap();
+            let mut decide = |stored: Vec<Subscription>, _: &str| {
+                let is_first: bool = stored.iter().all(|one| one.event_type != event_type);
+                Decision {
+                    changed: Vec::from_iter(is_first.then(|| own.clone())),
+                    concerns_publishers: is_first,
+                }
+            };
+            store.change_subscriptions(&mut decide).await.unwrap();
+        };
+        tokio::join!(
+            add_first(&*rig.store().parts().subscriptions, "h"),
+            add_first(&*other.parts().subscriptions, "i"),
+            add_first(&*third.parts().subscriptions, "j"),
+        );
+    }
+    let stored = rig.store().parts().subscriptions.subscriptions().await;
+    assert_eq!(stored.unwrap().len(), 5);
+    rig.close().await;
+}
+
+/// An event that was appended under an earlier version is found exactly if it commits after the mark.
+pub async fn a_scan_finds_the_events_that_commit_after_a_mark<F: StoreFactory>(f: &F) {
+    let rig = Rig::open(f).await;
+    let (store, subscriptions) = (rig.store(), &*rig.store().parts().subscriptions);
+    let outdated: i64 = subscriptions.version().await.unwrap();
+    rig.append([event("past")], at(0)).await;
+    let mark: String = put(subscriptions, &[of("new", "a", 0)], true).await;
+    let mut late: String = String::new();
+    for id in ["a", "b", "c"] {
+        let mut batch: AppendBatch = batch([event(id)], at(0));
+        batch.subscriptions_version = Some(outdated);
+        if store.parts().outbox.append_alone(&batch).await.is_ok() {
+            late += id;
+        }
+    }
+    assert_eq!(
+        scanned(subscriptions, Scan::CommittedAfter(&mark)).await,
+        late
+    );
+    rig.close().await;
+}
+
+/// A record is replaced only if asked, and neither another name nor another kind sees it.
+pub async fn durable_state_is_kept_by_kind_and_name<F: StoreFactory>(f: &F) {
+    let rig = Rig::open(f).await;
+    let store = &*rig.store().parts().state;
+    for (kind, name, body, existing) in [
+        (StateKind::Position, "kept", Some("1"), Existing::Keep),
+        (StateKind::Position, "kept", Some("2"), Existing::Keep),
+        (StateKind::Position, "", Some("3"), Existing::Replace),
+        (StateKind::Position, "", Some("4"), Existing::Replace),
+        (StateKind::Position, "gone", Some("5"), Existing::Replace),
+        (StateKind::Retention, "gone", Some("6"), Existing::Replace),
+        (StateKind::Position, "gone", None, Existing::Replace),
+    ] {
+        store.write_state(kind, name, body, existing).await.unwrap();
+    }
+    for (kind, expected) in [
+        (StateKind::Position, "=4 kept=1"),
+        (StateKind::Retention, "gone=6"),
+    ] {
+        let records = store.read_state(kind).await.unwrap().into_iter();
+        let mut records = Vec::from_iter(records.map(|(name, body)| format!("{name}={body}")));
+        records.sort();
+        assert_eq!(records.join(" "), expected);
+    }
+    rig.close().await;
+}
+
+fn of(name: &str, event_type: &'static str, second: i64) -> Subscription {
+    Subscription::new(
+        handler(name),
+        EventType::from_static(event_type),
+        at(second),
+    )
+}
+
+/// Stores subscriptions, and returns the store's text for their mark.
+async fn put(
+    store: &dyn SubscriptionStore,
+    changed: &[Subscription],
+    concerns_publishers: bool,
+) -> String {
+    let handlers = Vec::from_iter(changed.iter().map(|one| one.handler.clone()));
+    store.prepare_handlers(&handlers).await.unwrap();
+    let mut mark: String = String::new();
+    let mut decide = |_: Vec<Subscription>, commits: &str| {
+        commits.clone_into(&mut mark);
+        Decision {
+            changed: changed.to_vec(),
+            concerns_publishers,
+        }
+    };
+    store.change_subscriptions(&mut decide).await.unwrap();
+    mark
+}
+
+/// The sorted ids of all pages of a scan.
+async fn scanned(store: &dyn SubscriptionStore, scan: Scan<'_>) -> String {
+    let (mut ids, mut after): (Vec<String>, Option<String>) = (Vec::new(), None);
+    loop {
+        let page = store.scan_events(scan, after.as_deref(), 2).await.unwrap();
+        assert!(page.items.len() <= 2);
+        ids.extend(page.items.iter().map(|event| event.id.to_string()));
+        after = page.next;
+        if after.is_none() {
+            ids.sort();
+            return ids.concat();
+        }
+    }
 }
 
 /// Batches of every shape are rejected under an outdated version and stored under the current one, in the same
@@ -95,42 +214,38 @@ fn all_stored(batch: &AppendBatch) -> Vec<relaybus::store::AppendOutcome> {
         .collect()
 }
 
-/// A scan visits each event once, and a sample has only recent events and respects its limit.
-pub async fn events_are_scanned_and_sampled<F: StoreFactory>(f: &F) {
+/// A scan visits each selected event once, also behind pages without any.
+pub async fn a_scan_selects_its_events<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     let store = &*rig.store().parts().subscriptions;
-    rig.append(["a", "b", "c", "d"].map(event), at(0)).await;
-    let recent = ["e", "f", "g"].map(|id| event(id).to(&["i"]));
-    rig.append(recent, at(10)).await;
-    for (since, expected) in [
-        (None, "abcdefg"),
-        (Some(at(0)), "abcdefg"),
-        (Some(at(10)), "efg"),
-        (Some(at(11)), ""),
+    rig.append([event("a").to(&[])], at(0)).await;
+    rig.append(["b", "c", "d"].map(event), at(0)).await;
+    rig.append([event("e"), event("f"), event("g").to(&[])], at(10))
+        .await;
+    let types = ["other", "suite.happened"].map(EventType::from_static);
+    for (scan, expected) in [
+        (Scan::All, "abcdefg"),
+        (Scan::Since(at(10)), "efg"),
+        (Scan::Since(at(11)), ""),
+        (Scan::Waiting(&types), "ag"),
+        (Scan::Waiting(&types[..1]), ""),
     ] {
-        let (mut scanned, mut after): (Vec<String>, Option<String>) = (Vec::new(), None);
-        loop {
-            let page = store.scan_events(since, after.as_deref(), 2).await.unwrap();
-            assert!(page.items.len() <= 2);
-            scanned.extend(page.items.iter().map(|event| event.id.to_string()));
-            after = page.next;
-            if after.is_none() {
-                break;
-            }
-        }
-        scanned.sort();
-        assert_eq!(scanned.concat(), expected);
+        assert_eq!(scanned(store, scan).await, expected, "{scan:?}");
     }
-    assert_eq!(store.recent_events(at(10), 10).await.unwrap().len(), 3);
-    let sample = store.recent_events(at(10), 2).await.unwrap();
-    assert_eq!(sample.len(), 2);
-    for event in sample {
-        assert_eq!(
-            (event.stored_at, event.handlers),
-            (at(10), vec![handler("i")])
-        );
-        assert_eq!(event.event_type, "suite.happened");
+    rig.close().await;
+}
+
+/// Overdue delayed events run in the order of their due times, whatever the order in which they were published or added.
+pub async fn overdue_added_deliveries_keep_their_due_order<F: StoreFactory>(f: &F) {
+    let rig = Rig::open(f).await;
+    let due = [("b", 2), ("c", 3), ("a", 1)].map(|(id, second)| event(id).to(&[]).due(at(second)));
+    rig.append(due, at(0)).await;
+    for (plan, id) in [(1, "c"), (2, "b"), (3, "a")] {
+        let change = Change::Deliver(handler("h"), vec![EventId::new(id).unwrap()]);
+        apply(&**rig.store(), plan, change, at(10 + i64::from(plan))).await;
     }
+    let mut worker = rig.worker(&["h"], at(20)).await;
+    assert_eq!(ids(&worker.drain(at(20)).await), ["a", "b", "c"]);
     rig.close().await;
 }
 

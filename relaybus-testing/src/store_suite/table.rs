@@ -68,9 +68,13 @@ macro_rules! store_cases {
                 a_stored_alias_is_found_when_the_id_is_free
             }
             subscriptions {
-                subscriptions_are_added_confirmed_and_removed
+                subscriptions_are_changed_renewed_and_removed
+                concurrent_changes_of_subscriptions_see_each_other
+                a_scan_finds_the_events_that_commit_after_a_mark
+                durable_state_is_kept_by_kind_and_name
                 an_outdated_version_stores_nothing
-                events_are_scanned_and_sampled
+                a_scan_selects_its_events
+                overdue_added_deliveries_keep_their_due_order
                 added_deliveries_keep_order_and_delays
                 pending_deliveries_are_discarded
             }

@@ -286,7 +286,9 @@ impl Progress {
                 .clone()
                 .unwrap_or_default()
                 .outcome(record.count, record.is_finished),
-            Action::SkipBackfill { .. } => "The past events are skipped".to_owned(),
+            Action::SkipBackfill { .. } if self.planned > 0 => {
+                "The past events are skipped".to_owned()
+            }
             Action::ClearRetention { .. } => "The record is cleared".to_owned(),
             _ if record.count == 0 => "Nothing changed".to_owned(),
             Action::Requeue { .. } => format!("{count} requeued"),
@@ -303,6 +305,7 @@ impl Progress {
             }
             Action::HandOver { .. } => format!("{count} handed over"),
             Action::Purge { .. } => format!("{count} purged"),
+            Action::SkipBackfill { .. } => "Nothing changed".to_owned(),
             Action::RunNow { .. } => "The delivery is due now".to_owned(),
             Action::Deliver { .. } => "The delivery was created".to_owned(),
             Action::GiveUp { .. } => "The delivery is now a dead letter".to_owned(),

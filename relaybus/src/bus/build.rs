@@ -146,7 +146,7 @@ impl<S: EventStore> RelayBusBuilder<S> {
             compare_health: Default::default(),
             schedule_problems: Default::default(),
             timers_fail: Default::default(),
-            warned_keyless: std::sync::Mutex::default(),
+            warned_received: std::sync::Mutex::default(),
             warned_relabelled: std::sync::Mutex::default(),
             commit_polls: Arc::default(),
             store_time: StoreTime::default(),

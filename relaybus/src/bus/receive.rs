@@ -206,11 +206,15 @@ impl Engine {
                 .then(|| implicit_key(event_type));
         }
         takers.any(|one| one.details.has_key).then_some(())?;
-        let mut warned = lock(&self.warned_keyless);
-        if warned.len() < MAX_WARNED_TYPES && warned.insert(event_type.clone()) {
+        if self.is_first_warning(event_type, "key") {
             tracing::warn!(event_type = %Escaped(&event_type), "received events of this type have no ordering key, and this process lacks their Rust type, so they run one at a time: deploy the handler to every process that receives them");
         }
         Some(implicit_key(event_type))
+    }
+
+    fn is_first_warning(&self, event_type: &EventType, about: &'static str) -> bool {
+        let mut warned = lock(&self.warned_received);
+        warned.len() < MAX_WARNED_TYPES && warned.insert((event_type.clone(), about))
     }
 
     async fn append_received(&self, events: Vec<NewEvent>, now: Timestamp) -> Result<Answers> {
@@ -253,6 +257,16 @@ impl Engine {
             }
         };
         self.committed();
+        for event in batch
+            .events
+            .iter()
+            .filter(|event| event.handlers.is_empty())
+        {
+            let event_type: &EventType = &event.envelope.event_type;
+            if self.is_first_warning(event_type, "handler") {
+                tracing::info!(event_type = %Escaped(&event_type), "a received event type has no handler: its events are stored, and wait for the first worker that takes it");
+            }
+        }
         let outcome = |outcome: &AppendOutcome| match outcome {
             AppendOutcome::Stored { .. } => ReceiveOutcome::Accepted,
             AppendOutcome::Known { .. } => ReceiveOutcome::Duplicate,

@@ -67,6 +67,7 @@ impl Lifecycle {
         loop {
             let dispatchers = self.running_dispatchers()?;
             self.dispatchers.manual_runs.all_ended().await;
+            engine.subscribers.until_marked(false).await;
             let published = self.publish_due().await;
             let has_work = match self.has_work(&dispatchers, &previous, &mut expiries).await {
                 Err(Error::Store { retryable, .. }) if retryable => true,

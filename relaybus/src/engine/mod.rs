@@ -123,7 +123,7 @@ pub(crate) struct Engine {
     /// Whether the latest pass over the due timers failed, or left a timer that cannot fire.
     pub(crate) timers_fail: AtomicBool,
     pub(crate) warned_unrouted: Mutex<HashSet<EventType>>,
-    pub(crate) warned_keyless: Mutex<HashSet<EventType>>,
+    pub(crate) warned_received: Mutex<HashSet<(EventType, &'static str)>>,
     /// Routes, each with a former name that it has sent under the present one.
     pub(crate) warned_relabelled: Mutex<HashSet<(HandlerId, EventType)>>,
     pub(crate) commit_polls: Arc<CommitPolls>,

@@ -8,7 +8,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 
 use super::Engine;
-use crate::envelope::{Envelope, RECEIVED_HEADER, RawPayload, check_storable};
+use crate::envelope::{Envelope, RawPayload, check_storable};
 use crate::error::{BoxError, Error, Result};
 use crate::headers::Headers;
 use crate::panics::panic_text;
@@ -21,11 +21,7 @@ impl Engine {
     /// Prepares a received event for the store. Its mark is the last header, so that removing it needs no parsing.
     pub(crate) fn seal_received(&self, event: &mut Envelope) -> Result {
         self.seal(event)?;
-        let others = event
-            .headers
-            .iter()
-            .filter(|(name, _)| *name != RECEIVED_HEADER);
-        event.headers = Headers::new(others.chain([(RECEIVED_HEADER, "true")]))?;
+        event.headers = event.headers.with_last(RECEIVED_MEMBER);
         Ok(())
     }
 

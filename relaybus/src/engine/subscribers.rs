@@ -4,6 +4,8 @@ use std::collections::HashMap;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, PoisonError, RwLock};
 
+use tokio::sync::watch;
+
 use super::handlers::Handlers;
 use crate::error::{Error, Result};
 use crate::escaped::Escaped;
@@ -27,9 +29,7 @@ pub(crate) struct Subscribers {
     reloading: tokio::sync::Mutex<()>,
     reloads_started: AtomicU64,
     /// The subscriptions of the bus's own handlers that were held at the last reload.
-    held: RwLock<Arc<[Subscription]>>,
-    /// Notified when one of those has got a mark, after none had one.
-    pub(crate) marked: tokio::sync::Notify,
+    held: watch::Sender<Arc<[Subscription]>>,
 }
 
 /// The subscriptions at one version.
@@ -53,12 +53,17 @@ impl Subscribers {
     }
 
     pub(crate) fn held(&self) -> Arc<[Subscription]> {
-        let held = self.held.read();
-        held.unwrap_or_else(PoisonError::into_inner).clone()
+        self.held.borrow().clone()
     }
 
     pub(crate) fn is_marked(&self) -> bool {
-        self.held().iter().any(|one| one.details.mark.is_some())
+        has_mark(&self.held.borrow())
+    }
+
+    /// Waits until a reload has found that one of the bus's subscriptions has a mark, or that none has.
+    pub(crate) async fn until_marked(&self, is_marked: bool) {
+        let mut held = self.held.subscribe();
+        drop(held.wait_for(|held| has_mark(held) == is_marked).await);
     }
 
     /// Fails if a handler is held until an operator or its code says whether it needs past events.
@@ -96,8 +101,7 @@ impl Subscribers {
     }
 
     fn hold(&self, held: Arc<[Subscription]>, dispatchers: &Watchers) {
-        let (earlier, was_marked) = (self.held(), self.is_marked());
-        *self.held.write().unwrap_or_else(PoisonError::into_inner) = held.clone();
+        let earlier: Arc<[Subscription]> = self.held.send_replace(held.clone());
         let was_asked = |one: &Subscription| {
             earlier
                 .iter()
@@ -115,9 +119,6 @@ impl Subscribers {
             .any(|was| !held.iter().any(|one| one.is_same(was)))
         {
             dispatchers.wake();
-        }
-        if !was_marked && self.is_marked() {
-            self.marked.notify_one();
         }
     }
 
@@ -174,6 +175,10 @@ impl Known {
         let handlers = names.iter().flat_map(of_name).map(|one| &one.handler);
         handlers.filter(|handler| !handler.is_route())
     }
+}
+
+fn has_mark(held: &[Subscription]) -> bool {
+    held.iter().any(|one| one.details.mark.is_some())
 }
 
 /// What a subscription that needs an answer asks.

@@ -338,6 +338,11 @@ impl Admin {
 
     pub(crate) async fn plan_skip_backfill(&self, plan: &mut Plan, handler: &HandlerId) -> Result {
         let subscriptions: Vec<Subscription> = self.required_subscriptions(handler).await?;
+        if subscriptions.iter().any(|one| one.details.mark.is_some()) {
+            return Err(Error::configuration(format!(
+                "`{handler}` is still catching up, so its past events are not known yet: try again when `relaybus subscriptions` shows that it needs an answer"
+            )));
+        }
         let left = subscriptions
             .iter()
             .filter_map(|one| one.details.left.as_ref());

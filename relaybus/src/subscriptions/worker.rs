@@ -25,7 +25,7 @@ const CLOCK_MARGIN: Duration = Duration::from_secs(1);
 /// How often a worker with a marked subscription checks whether another process has completed the catch-up.
 const MARKED_INTERVAL: Duration = Duration::from_secs(1);
 /// How long a manual run waits for open transactions if its caller may hold one of them.
-const OWN_TRANSACTION_TIMEOUT: Duration = Duration::from_secs(1);
+const OWN_TRANSACTION_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Does the work of [`subscribe`] and the background tasks before `run_once` or `drain`.
 pub(crate) struct Manual {
@@ -121,7 +121,7 @@ pub(crate) async fn keep_adding_past_events(engine: Arc<Engine>) {
         let is_marked: bool = engine.subscribers.is_marked();
         tokio::select! {
             biased;
-            () = engine.subscribers.marked.notified() => {}
+            () = engine.subscribers.until_marked(true), if !is_marked => {}
             () = engine.clock.sleep(if is_marked { MARKED_INTERVAL } else { INTERVAL }) => {}
         }
     }

@@ -68,7 +68,7 @@ async fn a_batch_is_stored_in_one_commit_with_an_outcome_per_event() {
         answers,
         [
             Ok(ReceiveOutcome::Accepted),
-            Ok(ReceiveOutcome::Ignored),
+            Ok(ReceiveOutcome::Accepted),
             Ok(ReceiveOutcome::Duplicate),
             Err("RELAYBUS_INVALID_ENVELOPE"),
             Ok(ReceiveOutcome::Accepted),

@@ -414,6 +414,7 @@ async fn received_events_are_reported_with_their_outcome_and_origin() {
         .observer(observer)
         .transport(broker.shared())
         .receive_from("kafka", ["notes"])
+        .drop_unhandled_messages(true)
         .handler(failing_notes())
         .build()
         .unwrap();

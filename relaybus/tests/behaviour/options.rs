@@ -326,9 +326,9 @@ async fn first_claim(options: DispatcherOptions) -> Option<usize> {
         .build()
         .unwrap();
     bus.start().await.unwrap();
-    store.takes().until(1).await;
+    bus.until_idle().await.unwrap();
     bus.stop().await.unwrap();
-    store.takes().all()[0].claim
+    store.takes().all().iter().find_map(|take| take.claim)
 }
 
 #[tokio::test(start_paused = true)]

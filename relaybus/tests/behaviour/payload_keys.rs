@@ -172,15 +172,15 @@ async fn reading_a_key_from_a_payload_needs_the_rust_type_but_no_local_handler()
     let bus = builder(store)
         .transport(Broker::new("kafka").shared())
         .route(Route::to("kafka", "tags").event::<Tagged>());
-    let (bus, log) = (bus.build().unwrap(), Logged::capture());
+    let bus = bus.build().unwrap();
     assert_eq!(
         stored(&bus, tagged("1", &json!(["a"]))).await.key.unwrap(),
         "a"
     );
     let counted = message("2", "shelf.counted.v1", &json!({ "shelf": 4 }));
     assert_eq!(stored(&bus, counted).await.key.unwrap(), "4");
-    stored(&bus, message("3", "unknown.v1", &json!({}))).await;
-    assert_eq!(log.with("does not have its Rust type").len(), 1);
+    let unknown = message("3", "unknown.v1", &json!({}));
+    assert_eq!(stored(&bus, unknown).await.key, None);
 }
 
 #[tokio::test(start_paused = true)]

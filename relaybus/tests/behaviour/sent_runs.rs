@@ -65,9 +65,9 @@ async fn a_transport_that_supports_batches_gets_up_to_ninety_events_of_a_key_per
 #[tokio::test(start_paused = true)]
 async fn a_failed_request_counts_an_attempt_only_for_the_first_unconfirmed_event() {
     let faults: [(fn(&Broker), _); 3] = [
-        (|broker| broker.refuse(refused(true)), ms(1)),
-        (Broker::panic, ms(1)),
-        (Broker::hang, secs(30) + ms(1)),
+        (|broker| broker.refuse(refused(true)), ms(20)),
+        (Broker::panic, ms(20)),
+        (Broker::hang, secs(30) + ms(20)),
     ];
     for (fault, ended) in faults {
         for confirmed in 0..4 {

@@ -361,8 +361,8 @@ async fn a_timer_reaches_a_handler_that_subscribed_after_the_timer_was_set() {
         .unwrap();
     pass(secs(60)).await;
     service.worker().build().unwrap().drain().await.unwrap();
-    // The new handler has adopted the event that fired before it.
-    assert_eq!(service.texts(), ["to the subscriber", "to no handler"]);
+    // The new handler has taken the event that fired before it.
+    assert_eq!(service.texts(), ["to no handler", "to the subscriber"]);
 }
 
 #[tokio::test(start_paused = true)]

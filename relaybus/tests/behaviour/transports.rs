@@ -369,13 +369,13 @@ async fn a_received_event_is_stored_once_for_local_handlers_only() {
     unknown.event_type = EventType::new("unknown.v1").unwrap();
     assert_eq!(
         inbox.receive(from(unknown)).await.unwrap(),
-        ReceiveOutcome::Ignored
+        ReceiveOutcome::Accepted
     );
     let mut only_routed = received("e-3", "x");
     only_routed.event_type = EventType::new("order.placed.v1").unwrap();
     assert_eq!(
         bus.receive(only_routed).await.unwrap(),
-        ReceiveOutcome::Ignored
+        ReceiveOutcome::Accepted
     );
     pass(secs(60)).await;
     bus.stop().await.unwrap();

@@ -71,20 +71,20 @@ impl Model {
             let text: String = format!("stored as {}", event.envelope.payload.as_str());
             self.broke("no plaintext is stored", &(String::new(), id.clone()), text);
         }
-        let missed: Option<&String> = self.subscribed.iter().find(|&handler| {
-            // A transaction that outlasts `start` is left to the backfill, which `missing_backfill` checks.
-            let is_paused: bool = self.handlers[handler].backfills && !self.has_started(handler);
+        let missed = self.subscribed.iter().filter(|&handler| {
             self.handlers[handler].beta == is_beta
-                && !is_paused
                 && !event.handlers.iter().any(|own| own.as_str() == handler)
         });
-        if let Some(handler) = missed {
-            let name: Name = (handler.clone(), id);
-            self.broke(
-                "a subscriber gets every event",
-                &name,
-                "stored without this delivery",
-            );
+        for name in Vec::from_iter(missed.map(|handler| (handler.clone(), id.clone()))) {
+            // A transaction that outlasts `start` is left to the catch-up, which `missing_backfill` checks.
+            if self.has_started(&name.0) {
+                self.broke(
+                    "a subscriber gets every event",
+                    &name,
+                    "stored without this delivery",
+                );
+            }
+            self.owed.push(name);
         }
     }
 
@@ -117,13 +117,15 @@ impl Model {
         all.any(|(name, delivery)| name.0 == handler && delivery.starts > 0)
     }
 
-    /// A delivery that a backfill has yet to add.
+    /// A delivery that a catch-up or a backfill has yet to add.
     pub(super) fn missing_backfill(&self) -> Option<Name> {
-        let plan = self.handlers.values().find(|plan| plan.backfills)?;
-        let events = self.events.iter();
-        let wanted = events.filter(|(_, event)| event.is_beta == plan.beta && !event.is_erased);
-        wanted
-            .map(|(id, _)| (plan.id.clone(), id.clone()))
+        let plans = self.handlers.values().filter(|plan| plan.backfills);
+        let past = plans.flat_map(|plan| {
+            let events = self.events.iter();
+            let wanted = events.filter(|(_, event)| event.is_beta == plan.beta && !event.is_erased);
+            wanted.map(|(id, _)| (plan.id.clone(), id.clone()))
+        });
+        past.chain(self.owed.iter().cloned())
             .find(|name| !self.deliveries.contains_key(name))
     }
 

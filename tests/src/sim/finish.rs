@@ -92,14 +92,19 @@ async fn requeue_parked(world: &World) {
     }
 }
 
-/// Whether the backfill, if there is one, has added every delivery and has resumed its handler.
+/// Whether the catch-ups and the backfill, if there is one, have added every delivery and have released their handlers.
 async fn is_backfilled(world: &World) -> bool {
-    if !world.plan.features.backfill {
-        return true;
-    }
-    let admin = &*world.store.parts().admin;
-    world.model(|model| model.subscribed.contains("late") && model.missing_backfill().is_none())
-        && admin.pauses().await.is_ok_and(|pauses| pauses.is_empty())
+    let parts = world.store.parts();
+    let subscriptions = parts.subscriptions.subscriptions().await;
+    let has_resumed: bool = world.model(|model| model.subscribed.contains("late"))
+        && parts
+            .admin
+            .pauses()
+            .await
+            .is_ok_and(|pauses| pauses.is_empty());
+    subscriptions.is_ok_and(|all| all.iter().all(|one| one.is_ready))
+        && world.model(|model| model.missing_backfill().is_none())
+        && (has_resumed || !world.plan.features.backfill)
 }
 
 /// Checks that, without faults, an event is handled within the poll interval even if no wake-up arrives.

@@ -105,6 +105,8 @@ pub(crate) struct Model {
     pub(crate) timers: BTreeMap<String, String>,
     /// The handlers whose durable subscriptions are in effect.
     pub(crate) subscribed: BTreeSet<String>,
+    /// The deliveries that events were stored without, after their handlers had subscribed.
+    pub(crate) owed: Vec<Name>,
     /// The poison message that crashed each of these processes.
     pub(crate) poisoned: BTreeMap<String, Name>,
     /// The token of each process's latest claim of a delivery. A batch handler is given only its first event's token.

@@ -351,7 +351,7 @@ impl Interceptor for Link {
             name,
             "list_deliveries" | "list_events" | "statistics" | "backlog"
         );
-        if part == Part::Admin && !fails {
+        if matches!(part, Part::Admin | Part::State) && !fails {
             return work.await;
         }
         self.send(name, work).await
@@ -398,12 +398,9 @@ impl Interceptor for Link {
     async fn step(&self, inner: &dyn AdminStore, step: &Step) -> Result<Record> {
         match &step.changes[..] {
             [
-                (
-                    change
-                    @ (Change::Deliver(..) | Change::DiscardPending(_) | Change::EndPause(_)),
-                    _,
-                ),
-            ] => self.send("backfill", self.backfill(step, change)).await,
+                (Change::Deliver(..) | Change::DiscardPending(_) | Change::EndPause(_), _),
+                ..,
+            ] => self.send("backfill", self.backfill(step)).await,
             _ => inner.step(step).await,
         }
     }

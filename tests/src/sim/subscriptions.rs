@@ -1,9 +1,8 @@
-//! Durable subscriptions in the simulated store. The steps of a backfill fail like other calls, and the model learns
+//! Durable subscriptions in the simulated store. The steps of a catch-up or backfill fail like other calls, and the model learns
 //! of the deliveries that they add.
 
-use relaybus::clock::Timestamp;
 use relaybus::store::operate::{Answer, Change, Page, Record, Step};
-use relaybus::store::subscriptions::{EventSummary, Subscription, SubscriptionStore};
+use relaybus::store::subscriptions::{Decide, EventSummary, Scan, Subscription, SubscriptionStore};
 use relaybus::store::{DeliveryPage, DeliveryQuery, DeliveryStatus, EventStore, MAX_PAGE};
 
 use super::model::Name;
@@ -18,23 +17,16 @@ impl SubscriptionStore for Link {
         self.inner.parts().subscriptions.subscriptions()
     }
 
-    fn add_subscriptions<'a>(&'a self, subscriptions: &'a [Subscription]) -> Answer<'a, ()> {
-        Box::pin(
-            self.send(
-                "subscribe",
-                self.inner
-                    .parts()
-                    .subscriptions
-                    .add_subscriptions(subscriptions),
-            ),
-        )
+    fn change_subscriptions<'a>(&'a self, decide: Decide<'a>) -> Answer<'a, ()> {
+        let store = &self.inner.parts().subscriptions;
+        Box::pin(self.send("subscribe", store.change_subscriptions(decide)))
     }
 
-    fn confirm_subscriptions<'a>(&'a self, subscriptions: &'a [Subscription]) -> Answer<'a, ()> {
+    fn renew_subscriptions<'a>(&'a self, subscriptions: &'a [Subscription]) -> Answer<'a, ()> {
         self.inner
             .parts()
             .subscriptions
-            .confirm_subscriptions(subscriptions)
+            .renew_subscriptions(subscriptions)
     }
 
     fn remove_subscriptions<'a>(&'a self, subscriptions: &'a [Subscription]) -> Answer<'a, ()> {
@@ -63,7 +55,7 @@ impl SubscriptionStore for Link {
 
     fn scan_events<'a>(
         &'a self,
-        since: Option<Timestamp>,
+        scan: Scan<'a>,
         after: Option<&'a str>,
         limit: usize,
     ) -> Answer<'a, Page<EventSummary>> {
@@ -71,32 +63,26 @@ impl SubscriptionStore for Link {
         self.inner
             .parts()
             .subscriptions
-            .scan_events(since, after, limit.min(16))
-    }
-
-    fn recent_events(&self, since: Timestamp, limit: usize) -> Answer<'_, Vec<EventSummary>> {
-        self.inner.parts().subscriptions.recent_events(since, limit)
+            .scan_events(scan, after, limit.min(16))
     }
 }
 
 impl Link {
-    pub(super) async fn backfill(&self, step: &Step, change: &Change) -> relaybus::Result<Record> {
-        let record: Record = self.inner.parts().admin.step(step).await?;
-        let Change::Deliver(handler, _) = change else {
-            return Ok(record);
-        };
-        let pending: DeliveryQuery = DeliveryQuery::all().status(DeliveryStatus::Pending);
-        let query: DeliveryQuery = pending.handler(handler.clone()).limit(MAX_PAGE);
-        let page: DeliveryPage = self
-            .inner
-            .parts()
-            .admin
-            .list_deliveries(&query, step.now)
-            .await?;
-        for delivery in page.deliveries {
-            let name: Name = (handler.to_string(), delivery.id.event_id().to_string());
-            if self.process.world.model(|model| model.backfilled(&name)) {
-                self.process.say(format_args!("BACKFILLS {}", delivery.id));
+    pub(super) async fn backfill(&self, step: &Step) -> relaybus::Result<Record> {
+        let admin = &self.inner.parts().admin;
+        let record: Record = admin.step(step).await?;
+        for (change, _) in &step.changes {
+            let Change::Deliver(handler, _) = change else {
+                continue;
+            };
+            let pending: DeliveryQuery = DeliveryQuery::all().status(DeliveryStatus::Pending);
+            let query: DeliveryQuery = pending.handler(handler.clone()).limit(MAX_PAGE);
+            let page: DeliveryPage = admin.list_deliveries(&query, step.now).await?;
+            for delivery in page.deliveries {
+                let name: Name = (handler.to_string(), delivery.id.event_id().to_string());
+                if self.process.world.model(|model| model.backfilled(&name)) {
+                    self.process.say(format_args!("BACKFILLS {}", delivery.id));
+                }
             }
         }
         Ok(record)

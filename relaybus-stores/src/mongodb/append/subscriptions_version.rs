@@ -10,7 +10,7 @@
 //! check fails, the bus adds the missing deliveries before the publish returns.
 //!
 //! Without the privilege `inprog`, a catch-up cannot see another database user's transactions. So each process records its
-//! user before it first reads the version, in `keys`, which a publisher may write: `{ _id: { user: <name@database> } }`.
+//! user before it first publishes, in `keys`, which a publisher may write: `{ _id: { user: <name@database> } }`.
 
 use std::sync::{Arc, Mutex, Weak};
 use std::time::{Duration, Instant};
@@ -42,8 +42,9 @@ const ID: &str = "subscriptions";
 pub(crate) struct SubscriptionsVersion {
     connections: Arc<Connections>,
     state: Mutex<State>,
-    /// The `_id` under which this process has recorded its database user. It is `None` without authentication.
+    /// The `_id` of this process's database user. It is `None` without authentication.
     user: OnceCell<Option<Bson>>,
+    recorded: OnceCell<()>,
 }
 
 #[derive(Debug, Default)]
@@ -61,6 +62,7 @@ impl SubscriptionsVersion {
             connections,
             state,
             user: OnceCell::new(),
+            recorded: OnceCell::new(),
         })
     }
 
@@ -70,6 +72,8 @@ impl SubscriptionsVersion {
         let Some(version) = batch.subscriptions_version else {
             return Ok(true);
         };
+        let record = || Box::pin(retry_read(|| self.record_user()));
+        self.recorded.get_or_try_init(record).await?;
         let (read, is_renewed) = {
             let mut state = lock(&self.state);
             (state.read, state.published_at.replace(instant()).is_some())
@@ -89,18 +93,21 @@ impl SubscriptionsVersion {
     }
 
     async fn user(&self) -> Result<&Option<Bson>> {
-        let record = || Box::pin(retry_read(|| self.record_user()));
-        self.user.get_or_try_init(record).await
+        let ask = || async {
+            let asked = self.connections.command(doc! { "connectionStatus": 1 });
+            let call =
+                (self.connections).call("read the database user", TIMEOUT, asked.into_future());
+            Ok(user_in(&call.await?))
+        };
+        self.user
+            .get_or_try_init(|| Box::pin(retry_read(ask)))
+            .await
     }
 
-    async fn record_user(&self) -> Result<Option<Bson>> {
+    async fn record_user(&self) -> Result {
         let (connections, operation) = (&self.connections, "record the database user");
-        let asked = connections
-            .command(doc! { "connectionStatus": 1 })
-            .into_future();
-        let status: Document = connections.call(operation, TIMEOUT, asked).await?;
-        let Some(id) = user_in(&status) else {
-            return Ok(None);
+        let Some(id) = self.user().await? else {
+            return Ok(());
         };
         let mut commands = connections.commands(operation);
         let recorded = async {
@@ -109,7 +116,7 @@ impl SubscriptionsVersion {
                 .await?
                 .is_empty()
             {
-                let upsert = doc! { "q": { "_id": &id }, "u": {}, "upsert": true };
+                let upsert = doc! { "q": { "_id": id }, "u": {}, "upsert": true };
                 commands
                     .write_all("update", connections.keys(), vec![upsert])
                     .await?;
@@ -118,11 +125,11 @@ impl SubscriptionsVersion {
         };
         match recorded.await {
             Err(error) if code_in(&error) != Some(UNAUTHORIZED) => Err(error),
-            _ => Ok(Some(id)),
+            _ => Ok(()),
         }
     }
 
-    /// Whether a process has used the store as another database user than this one's.
+    /// Whether a process has published as another database user than this one's.
     pub(crate) async fn has_other_users(&self) -> Result<bool> {
         let others = doc! { "_id": { "$type": "object", "$ne": self.user().await? } };
         let query = Query::on(self.connections.keys(), others).then(doc! { "$limit": 1 });

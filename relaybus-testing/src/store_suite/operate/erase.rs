@@ -2,6 +2,7 @@
 
 use relaybus::event::{EventId, Headers};
 use relaybus::store::operate::Change;
+use relaybus::store::subscriptions::Scan;
 use relaybus::store::{
     AppendBatch, AppendOutcome, ERASED_HEADERS, ERASED_PAYLOAD, EraseRequest, EventStore,
     StoreTransaction,
@@ -118,7 +119,7 @@ pub async fn an_erased_event_gets_no_delivery<F: StoreFactory>(f: &F) {
     let store = &*rig.store().parts().subscriptions;
     let backfill = Change::Deliver(handler("backfilled"), all.to_vec());
     assert_eq!(rig.change(backfill, at(1)).await, 1);
-    let scanned = store.scan_events(None, None, 10).await.unwrap().items;
+    let scanned = store.scan_events(Scan::All, None, 10).await.unwrap().items;
     let erased = scanned.iter().filter(|event| event.is_erased);
     assert_eq!(
         sorted(erased.map(|event| event.id.as_str()).collect()),
@@ -134,11 +135,16 @@ pub async fn an_erased_event_gets_no_delivery<F: StoreFactory>(f: &F) {
     rig.close().await;
 }
 
-/// Checks that the pages of unerased events cover a large store once.
+/// Checks that the pages of unerased events cover a large store once, and spare an event that has had no delivery.
 pub async fn every_unerased_event_is_listed_once<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     let names: Vec<String> = (0..2_100).map(|n| format!("e{n:04}")).collect();
-    rig.append(names.iter().map(|name| event(name).to(&[]).fresh()), at(0))
+    let to = |number: usize| if number < 50 { &[][..] } else { &["h"] };
+    let drafts = names
+        .iter()
+        .enumerate()
+        .map(|(number, name)| event(name).to(to(number)).fresh());
+    rig.append(drafts.chain([event("waiting").to(&[])]), at(0))
         .await;
     let first: Vec<EventId> = names[..50].iter().map(|name| event_id(name)).collect();
     assert_eq!(

@@ -277,7 +277,7 @@ impl Interceptor for Shared {
         ]
         .contains(&name);
         match (part, name) {
-            (Part::Admin, _) if !is_listed => self.admin_uses.push(()),
+            (Part::Admin | Part::State, _) if !is_listed => self.admin_uses.push(()),
             (Part::Subscriptions, _) => self.subscription_uses.push(()),
             (_, "turn") => {}
             (_, "settle") => {

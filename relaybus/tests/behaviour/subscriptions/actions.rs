@@ -11,8 +11,6 @@ use relaybus::{Backfill, Error, EventBatch, Handler, OnDead, RelayBus, Route};
 use super::{PLACED, SHIPPED, Service, id, recording, started};
 use crate::kit::{Broker, Fault, Placed, Probe, pass, placed, secs, shipped};
 
-const TOO_OLD_TO_ADOPT: std::time::Duration = secs(3_601);
-
 fn unsubscribe(event_type: Option<&'static str>, discard: bool) -> Action {
     let event_type = event_type.map(EventType::from_static);
     Action::Unsubscribe {
@@ -172,12 +170,12 @@ async fn a_configured_backfill_runs_only_once_when_several_workers_start() {
 #[tokio::test(start_paused = true)]
 async fn a_backfill_does_not_resume_a_handler_that_an_operator_paused() {
     let service = Service::new();
+    service.subscribe("earlier", &[PLACED]).await;
     service
         .api()
         .publish_detached(placed("o", 1))
         .await
         .unwrap();
-    pass(TOO_OLD_TO_ADOPT).await;
     service.subscribe("h", &[PLACED]).await;
     service.act(Action::Pause(whole("h"))).await.unwrap();
     assert_eq!(service.act(backfill("h")).await.unwrap().count, 1);
@@ -201,8 +199,8 @@ async fn a_backfill_does_not_resume_a_handler_that_an_operator_paused() {
 async fn a_handler_stays_paused_while_its_backfill_is_unfinished() {
     let service = Service::new();
     let (api, admin) = (service.api(), service.api().admin());
+    let _earlier = started(service.builder().handler(recording("earlier", &[PLACED]).0)).await;
     api.publish_detached(placed("o", 1)).await.unwrap();
-    pass(TOO_OLD_TO_ADOPT).await;
     let (handler, handled) = recording("h", &[PLACED]);
     let _worker = started(service.builder().handler(handler)).await;
     pass(secs(1)).await;

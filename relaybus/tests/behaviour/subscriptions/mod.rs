@@ -2,12 +2,14 @@
 //! scenarios on every store.
 
 mod actions;
-mod adoption;
 mod derived_ids;
 mod open_transactions;
+mod receiving;
 mod registration;
 mod versions;
-mod without;
+mod waiting_events;
+
+use std::time::Duration;
 
 use relaybus::admin::{Action, ActionRecord, Actor, HandlerId};
 use relaybus::bus::RelayBusBuilder;
@@ -15,7 +17,7 @@ use relaybus::clock::VirtualClock;
 use relaybus::store::EventStore;
 use relaybus::{Envelope, Handler, MemoryStore, RelayBus};
 
-use crate::kit::{Seen, start_time};
+use crate::kit::{Seen, pass, start_time};
 
 const PLACED: &str = "order.placed.v1";
 const SHIPPED: &str = "order.shipped.v1";
@@ -38,7 +40,7 @@ impl Service {
         RelayBus::builder(self.store.clone()).clock(self.clock)
     }
 
-    /// A bus that subscribes nothing, like one of release 0.11.0 with its defaults.
+    /// A bus that subscribes nothing.
     fn plain(&self) -> RelayBusBuilder<MemoryStore> {
         self.builder().durable_subscriptions(false)
     }
@@ -51,6 +53,7 @@ impl Service {
     /// Leaves a durable subscription in the store, with no running worker for it.
     async fn subscribe(&self, id: &str, types: &[&str]) {
         let worker = started(self.builder().handler(recording(id, types).0)).await;
+        pass(Duration::from_millis(1)).await;
         worker.stop().await.unwrap();
     }
 

@@ -6,7 +6,7 @@ use relaybus::store::{Intercepted, Interceptor, Part};
 use relaybus::{EventBatch, RelayBus};
 
 use super::{PLACED, SHIPPED, Service, recording, started};
-use crate::kit::{pass, placed, secs, shipped};
+use crate::kit::{deliveries, pass, placed, secs, shipped};
 
 /// Counts the changes of the subscriptions' version, each of which begins a wait for transactions.
 #[derive(Default)]
@@ -26,29 +26,40 @@ impl Interceptor for Announcements {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_handler_that_runs_without_a_subscription_is_not_paused_beside_a_new_one() {
+async fn only_the_keys_with_an_event_of_its_new_type_wait_for_a_running_handler() {
     let service = Service::new();
-    let (handler, by_old_worker) = recording("upgraded", &[PLACED]);
-    let old = started(service.plain().handler(handler)).await;
-    let mut open = old.begin().await.unwrap();
-    let publish = old.publish(open.store_transaction(), placed("o", 1));
-    publish.await.unwrap();
-
-    let worker = service.builder().handler(recording("new", &[PLACED]).0);
-    let worker = started(worker.handler(recording("upgraded", &[PLACED]).0)).await;
-    worker.stop().await.unwrap();
+    service.subscribe("h", &[SHIPPED]).await;
+    let api = service.api();
+    let mut open = api.begin().await.unwrap();
+    let first = api
+        .publish(open.store_transaction(), placed("held", 1))
+        .await
+        .unwrap()
+        .id;
+    let (handler, handled) = recording("h", &[PLACED, SHIPPED]);
+    let worker = started(service.builder().handler(handler)).await;
+    let waiting = api.publish_detached(placed("waits", 2)).await.unwrap().id;
+    let free = api.publish_detached(shipped("free")).await.unwrap().id;
+    pass(secs(60)).await;
+    let ids = || Vec::from_iter(handled.all().into_iter().map(|event| event.id));
+    assert_eq!(ids(), std::slice::from_ref(&free));
+    let need = api.admin().needs().await.unwrap().remove(0);
+    assert!(
+        need.detail
+            .contains("until the in-memory transaction 1 has ended"),
+        "{need:?}"
+    );
+    assert_eq!(deliveries(&api).await[0].attempts, 0);
     open.commit().await.unwrap();
-    pass(secs(5)).await;
-    assert_eq!(by_old_worker.count(), 1);
-
-    let (handler, by_new_handler) = recording("new", &[PLACED]);
-    let _worker = started(service.builder().handler(handler)).await;
-    pass(secs(15)).await;
-    assert_eq!(by_new_handler.count(), 1);
+    let second = api.publish_detached(placed("held", 3)).await.unwrap().id;
+    worker.until_idle().await.unwrap();
+    let mut of_key = ids();
+    of_key.retain(|id| *id != free && *id != waiting);
+    assert_eq!((handled.count(), of_key), (4, vec![first, second]));
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_backfills_of_many_new_handlers_wait_for_transactions_together() {
+async fn many_new_handlers_wait_for_transactions_together() {
     let service = Service::new();
     let api = service.api();
     let mut open = api.begin().await.unwrap();
@@ -67,7 +78,7 @@ async fn the_backfills_of_many_new_handlers_wait_for_transactions_together() {
     open.commit().await.unwrap();
     pass(secs(5)).await;
     assert!(seen.iter().all(|handled| handled.count() == 1));
-    assert_eq!(worker.store().0.load(Relaxed), 2);
+    assert_eq!(worker.store().0.load(Relaxed), 1);
 }
 
 #[tokio::test(start_paused = true)]
@@ -87,9 +98,8 @@ async fn a_drain_beside_another_process_s_transaction_runs_the_other_handlers() 
     assert_eq!(job.drain().await.unwrap(), 1);
 }
 
-/// The in-memory store does not tell a transaction's age, like PostgreSQL for another role's.
 #[tokio::test(start_paused = true)]
-async fn a_transaction_of_unknown_age_gives_a_new_handler_no_events_that_others_had() {
+async fn an_open_transaction_gives_a_new_handler_no_events_that_others_had() {
     let service = Service::new();
     service.subscribe("first", &[PLACED]).await;
     let api = service.api();

@@ -4,9 +4,8 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
 use relaybus::admin::{Action, PauseTarget};
 use relaybus::bus::UnroutedEvents;
-use relaybus::clock::Timestamp;
 use relaybus::event::{EventId, EventType, RawPayload};
-use relaybus::store::subscriptions::Subscription;
+use relaybus::store::subscriptions::{Decision, Scan, Subscription};
 use relaybus::store::{DeliveryStatus, EventStore, Intercepted, Interceptor, Part};
 use relaybus::transport::ReceiveOutcome;
 use relaybus::{
@@ -38,70 +37,52 @@ fn received(event_type: &'static str) -> Envelope {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_paused_handler_does_not_start_while_an_older_publishing_transaction_stays_open() {
+async fn a_paused_handler_starts_beside_an_open_transaction_and_keeps_its_pause() {
     let service = Service::new();
     let api = service.api();
-    let pause = Action::Pause(PauseTarget {
+    let target = PauseTarget {
         handler: id("h"),
         key: None,
-    });
-    service.act(pause).await.unwrap();
+    };
+    service.act(Action::Pause(target.clone())).await.unwrap();
     let mut open = api.begin().await.unwrap();
     api.publish(open.store_transaction(), placed("o", 1))
         .await
         .unwrap();
-    let worker = service.builder().handler(recording("h", &[PLACED]).0);
-    let worker = worker.build().unwrap();
-
-    let error = worker.start().await.unwrap_err();
-    assert!(matches!(
-        error,
-        relaybus::Error::Store {
-            retryable: true,
-            ..
-        }
-    ));
-    assert!(
-        error.to_string().contains("transaction 1 is still open"),
-        "{error}"
-    );
+    let (handler, handled) = recording("h", &[PLACED]);
+    let worker = started(service.builder().handler(handler)).await;
+    pass(secs(60)).await;
     assert!(!api.admin().subscriptions().await.unwrap()[0].is_ready);
-    worker
-        .start()
-        .await
-        .expect_err("a subscription that is not ready is announced again");
-
     open.commit().await.unwrap();
-    worker.start().await.unwrap();
+    worker.until_idle().await.unwrap();
     assert!(api.admin().subscriptions().await.unwrap()[0].is_ready);
-
-    let mut open = api.begin().await.unwrap();
-    api.publish(open.store_transaction(), placed("o", 2))
-        .await
-        .unwrap();
-    started(service.builder().handler(recording("h", &[PLACED]).0)).await;
+    assert_eq!((handled.count(), service.pending().await), (0, 1));
+    service.act(Action::Resume(target)).await.unwrap();
+    worker.until_idle().await.unwrap();
+    assert_eq!(handled.count(), 1);
 }
 
 #[tokio::test(start_paused = true)]
-async fn startup_does_not_wait_for_transactions_that_began_after_the_subscription_was_stored() {
+async fn a_catch_up_does_not_wait_for_transactions_that_began_after_it() {
     let service = Service::new();
     let api = service.api();
     let mut earlier = api.begin().await.unwrap();
     api.publish(earlier.store_transaction(), placed("o", 1))
         .await
         .unwrap();
-    let overlapping = async {
-        pass(secs(1)).await;
-        let mut later = api.begin().await.unwrap();
-        api.publish(later.store_transaction(), placed("o", 2))
-            .await
-            .unwrap();
-        earlier.commit().await.unwrap();
-        later
-    };
-    let (later, ()) = tokio::join!(overlapping, service.subscribe("h", &[PLACED]));
+    let (handler, handled) = recording("h", &[PLACED]);
+    let worker = started(service.builder().handler(handler)).await;
+    pass(secs(1)).await;
+    let mut later = api.begin().await.unwrap();
+    api.publish(later.store_transaction(), placed("p", 2))
+        .await
+        .unwrap();
+    earlier.commit().await.unwrap();
+    worker.until_idle().await.unwrap();
+    assert_eq!(handled.count(), 1);
     later.commit().await.unwrap();
-    assert_eq!(service.pending().await, 1);
+    worker.until_idle().await.unwrap();
+    assert_eq!(handled.count(), 2);
 }
 
 #[tokio::test(start_paused = true)]
@@ -110,9 +91,13 @@ async fn a_stale_subscription_cache_does_not_make_an_event_look_unhandled() {
     let strict = started(service.builder().unrouted_events(UnroutedEvents::Reject)).await;
     let (lenient, receiver) = (
         started(service.builder()).await,
-        started(service.builder()).await,
+        started(service.builder().drop_unhandled_messages(true)).await,
     );
     strict.publish_detached(placed("o", 0)).await.unwrap_err();
+    service.subscribe("other", &["order.paid.v1"]).await;
+    let mut paid: Envelope = received("order.paid.v1");
+    paid.id = EventId::new("paid").unwrap();
+    receiver.receive(paid).await.unwrap();
     service.subscribe("h", &[PLACED]).await;
 
     strict.publish_detached(placed("o", 1)).await.unwrap();
@@ -121,16 +106,8 @@ async fn a_stale_subscription_cache_does_not_make_an_event_look_unhandled() {
         receiver.receive(received(PLACED)).await.unwrap(),
         ReceiveOutcome::Accepted
     );
-    assert_eq!(service.pending().await, 3);
+    assert_eq!(service.pending().await, 4);
     assert_eq!(log.with("no handler"), [""; 0]);
-
-    for _ in 0..2 {
-        assert_eq!(
-            receiver.receive(received(SHIPPED)).await.unwrap(),
-            ReceiveOutcome::Ignored
-        );
-    }
-    assert_eq!(log.with("has no handler").len(), 1);
 }
 
 #[tokio::test(start_paused = true)]
@@ -285,12 +262,12 @@ impl Interrupted {
     async fn register_once<T>(&self, read: T) -> relaybus::Result<T> {
         if !self.has_read.swap(true, Ordering::Relaxed) {
             let new = Subscription::new(id("new"), EventType::from_static(PLACED), start_time());
-            self.inner
-                .parts()
-                .subscriptions
-                .add_subscriptions(&[new])
-                .await?;
-            self.inner.parts().subscriptions.advance_version().await?;
+            let mut decide = |_: Vec<Subscription>, _: &str| Decision {
+                changed: vec![new.clone()],
+                concerns_publishers: true,
+            };
+            let store = &self.inner.parts().subscriptions;
+            store.change_subscriptions(&mut decide).await?;
         }
         Ok(read)
     }
@@ -326,9 +303,10 @@ async fn a_subscription_added_during_a_cache_reload_is_not_missed() {
         .store
         .parts()
         .subscriptions
-        .recent_events(Timestamp::EPOCH, 1)
+        .scan_events(Scan::All, None, 1)
         .await
-        .unwrap();
+        .unwrap()
+        .items;
     assert_eq!((&stored[0].id, stored[0].handlers.len()), (&id, 2));
 }
 
@@ -336,8 +314,9 @@ async fn a_subscription_added_during_a_cache_reload_is_not_missed() {
 async fn a_manually_dispatched_bus_receives_events_published_since_it_was_built() {
     let service = Service::new();
     let api = service.api();
+    service.subscribe("first", &[PLACED]).await;
     api.publish_detached(placed("older", 0)).await.unwrap();
-    pass(secs(3_600)).await;
+    pass(secs(5)).await;
     let build = |builder: relaybus::bus::RelayBusBuilder<MemoryStore>, id: &str| {
         builder.handler(recording(id, &[PLACED]).0).build().unwrap()
     };
@@ -352,7 +331,10 @@ async fn a_manually_dispatched_bus_receives_events_published_since_it_was_built(
     stopped.stop().await.unwrap();
     stopped.drain().await.unwrap_err();
     assert_eq!(plain.drain().await.unwrap(), 0);
-    assert_eq!(service.subscribed().await, [format!("worker {PLACED}")]);
+    assert_eq!(
+        service.subscribed().await,
+        ["first", "worker"].map(|id| format!("{id} {PLACED}"))
+    );
 }
 
 #[tokio::test(start_paused = true)]
@@ -374,12 +356,13 @@ async fn a_drain_does_not_wait_for_a_transaction_that_the_caller_has_open() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn only_a_new_subscription_waits_for_transactions_and_scans_events() {
+async fn only_a_new_subscription_waits_and_scans_and_only_after_start() {
     let service = Service::new();
     for is_restart in [false, true] {
         let store = Interrupted::store(service.store.clone());
         let builder = RelayBus::builder(store).clock(service.clock);
         let worker = started(builder.handler(recording("h", &[PLACED]).0)).await;
+        assert_eq!(worker.store().slow_calls.load(Ordering::Relaxed), 0);
         pass(secs(60)).await;
         assert_eq!(
             worker.store().slow_calls.load(Ordering::Relaxed) == 0,

@@ -68,9 +68,15 @@ async fn a_subscription_still_receives_events_after_their_type_is_renamed() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_inbox_stores_an_unhandled_event_only_if_another_version_of_its_type_is_handled() {
-    let (service, log) = (Service::new(), Logged::capture());
-    let bus = started(service.builder().handler(recording("h", &[PLACED]).0)).await;
+async fn a_bus_that_drops_unhandled_messages_stores_other_versions_of_its_types() {
+    let service = Service::new();
+    let bus = started(
+        service
+            .builder()
+            .drop_unhandled_messages(true)
+            .handler(recording("h", &[PLACED]).0),
+    )
+    .await;
     for name in ["order.placed.v2", "order.placed", "order.placed-V10"] {
         let outcome = bus.receive(received(name)).await.unwrap();
         assert_eq!(outcome, ReceiveOutcome::Accepted, "{name}");
@@ -84,7 +90,6 @@ async fn the_inbox_stores_an_unhandled_event_only_if_another_version_of_its_type
         let outcome = bus.receive(received(name)).await.unwrap();
         assert_eq!(outcome, ReceiveOutcome::Ignored, "{name}");
     }
-    assert_eq!(log.with("stored without a delivery").len(), 3);
 }
 
 #[tokio::test(start_paused = true)]
@@ -149,8 +154,14 @@ async fn the_backfill_of_a_new_route_skips_received_events() {
     assert_eq!(broker.sent().count(), 1);
     let _new = started(relay(Route::to("kafka", "orders").event::<Renamed>())).await;
     pass(secs(15)).await;
-    let need = api.admin().needs().await.unwrap().remove(0);
-    service.act(need.remedy.unwrap()).await.unwrap();
+    let handler = id("relaybus.transport:kafka:orders");
+    service
+        .act(Action::Backfill {
+            handler,
+            since: None,
+        })
+        .await
+        .unwrap();
     pass(secs(15)).await;
     let sent = broker.sent().all();
     assert_eq!(
