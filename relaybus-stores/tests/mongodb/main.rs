@@ -12,6 +12,7 @@
 )]
 
 mod admin_query_costs;
+mod catch_up;
 #[path = "../shared/clones.rs"]
 mod clones;
 mod contract;
@@ -44,6 +45,8 @@ mod sharded;
 mod silence;
 mod steps;
 mod stream_filter;
+#[path = "../shared/subscribers.rs"]
+mod subscribers;
 mod subscriptions;
 mod takeover;
 #[path = "../shared/tenants.rs"]

@@ -29,11 +29,11 @@ async fn setup_adds_a_missing_schema_revision() {
     collection(&store, "relaybus_meta").drop().await.unwrap();
     store.parts().backend.verify().await.unwrap();
     tokio::try_join!(store.setup(), store.setup(), store.setup()).unwrap();
-    assert_eq!(marker(&store).await, (5, 5));
+    assert_eq!(marker(&store).await, (5, 6));
 
     set(&store, doc! { "version": 3_i64 }).await;
     store.setup().await.unwrap();
-    assert_eq!(marker(&store).await, (5, 5));
+    assert_eq!(marker(&store).await, (5, 6));
 }
 
 #[derive(relaybus::Event, serde::Serialize, serde::Deserialize)]

@@ -439,7 +439,7 @@ async fn neither_an_election_nor_a_slow_shutdown_causes_a_takeover() {
 }
 
 /// Creates the user `shop`, who may only read and write the database `shop`.
-async fn create_user(server: &Mongodb) {
+pub async fn create_user(server: &Mongodb) {
     let admin = mongodb::Client::with_uri_str(server.url())
         .await
         .unwrap()

@@ -5,13 +5,13 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use relaybus::store::EventStore;
-use relaybus::store::subscriptions::Subscription;
 use relaybus::{DispatcherOptions, Event, Handler, RelayBus};
 use relaybus_stores::MongoStore;
 use serde::{Deserialize, Serialize};
 
-use crate::kit::{Place, at, batch, count, fresh, handler, proxied_client, until, url};
+use crate::kit::{Place, at, batch, count, fresh, proxied_client, until, url};
 use crate::proxy::reads_meta;
+use crate::subscribers::subscribe;
 
 #[derive(Event, Serialize, Deserialize)]
 #[event("note.v1")]
@@ -41,7 +41,9 @@ async fn a_publish_sends_one_insert_while_the_subscription_cache_refreshes_in_th
         bus.publish_detached(Note {}).await.unwrap();
     }
     let (sent, read) = (proxy.names(), reads.load(Ordering::Relaxed));
-    assert_eq!(sent.len() - read, 50, "{sent:?}");
+    // The first publish also asks for the database user.
+    assert_eq!(sent[0], "connectionStatus");
+    assert_eq!(sent.len() - read, 1 + 50, "{sent:?}");
     assert!(read < 50, "{read} reads");
     until("it is renewed without a publish", async || {
         reads.load(Ordering::Relaxed) > read + 1
@@ -60,10 +62,8 @@ async fn a_stalled_publish_creates_a_delivery_for_a_handler_that_subscribed_mean
             let options = options.take_if(|_| name == "insert")?;
             let register = async move {
                 let other = options.connect(url()).await.unwrap();
-                let subscriptions = &*other.parts().subscriptions;
-                let new = Subscription::new(handler("new"), Note::TYPE, at(0));
-                subscriptions.add_subscriptions(&[new]).await.unwrap();
-                subscriptions.advance_version().await.unwrap();
+                subscribe(&other, "new").await;
+                other.parts().subscriptions.advance_version().await.unwrap();
             };
             // Block the publisher's runtime, so that its insert reaches the server after the subscription is stored.
             let mut runtime = tokio::runtime::Builder::new_current_thread();

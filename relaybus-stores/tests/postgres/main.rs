@@ -20,6 +20,7 @@ mod backlogs;
 mod blocked_keys;
 #[cfg(unix)]
 mod busy_pooler;
+mod catch_up;
 #[cfg(unix)]
 mod claim_statements;
 mod clocks;
@@ -79,6 +80,8 @@ mod shares;
 mod siblings;
 mod skipped_deliveries;
 mod sql_publish;
+#[path = "../shared/subscribers.rs"]
+mod subscribers;
 mod subscriptions;
 mod supplied_pool;
 #[path = "../shared/tenants.rs"]

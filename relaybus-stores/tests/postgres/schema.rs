@@ -247,7 +247,7 @@ async fn stores_with_different_prefixes_can_share_a_schema() {
 }
 
 /// The schema revision of this code.
-const REVISION: i64 = 5;
+const REVISION: i64 = 6;
 
 /// Two invented schema revisions that stand for later releases.
 const STEPS: [&str; 2] = [

@@ -2,9 +2,6 @@
 
 use std::sync::{Arc, Mutex};
 
-use relaybus::event::EventType;
-use relaybus::registry::HandlerId;
-use relaybus::store::subscriptions::Subscription;
 use relaybus::store::{EventStore, ORIGINAL_ID};
 use relaybus::{Envelope, Event, Handler, RelayBus};
 use relaybus_stores::PostgresStore;
@@ -12,7 +9,8 @@ use serde::{Deserialize, Serialize};
 use sqlx::{AssertSqlSafe, PgConnection};
 
 use crate::admin_kit::{Desk, commit};
-use crate::kit::{at, connect};
+use crate::kit::connect;
+use crate::subscribers::subscribe;
 
 #[derive(Event, Serialize, Deserialize)]
 #[event("note.v1")]
@@ -225,12 +223,7 @@ async fn an_sql_publish_fails_if_its_snapshot_predates_a_new_subscription() {
         .run("BEGIN ISOLATION LEVEL REPEATABLE READ; SELECT @publish('note.v1', '1')")
         .await;
     assert_eq!(subscriptions.open_transactions().await.unwrap().len(), 1);
-    let new = Subscription::new(
-        HandlerId::new("new").unwrap(),
-        EventType::from_static("note.v1"),
-        at(0),
-    );
-    subscriptions.add_subscriptions(&[new]).await.unwrap();
+    subscribe(&rig.desk.store, "new").await;
     let error = rig.call(&mut old, "'note.v1', '2'").await.unwrap_err();
     assert_eq!(error.as_database_error().unwrap().code().unwrap(), "40001");
 }

@@ -14,7 +14,7 @@ struct Note {}
 
 /// Takes the tables back to those of release 0.2.0.
 const WITHOUT_ADDITIONS: &str = "DROP TABLE @subscriptions; DROP SEQUENCE @subscriptions_version; DROP FUNCTION @publish; \
-    ALTER TABLE @events DROP due_at; ALTER TABLE @deliveries DROP parked; DELETE FROM @meta WHERE name IN ('revision', 'subscriptions'); \
+    ALTER TABLE @events DROP due_at, DROP xid; ALTER TABLE @deliveries DROP parked; DELETE FROM @meta WHERE name IN ('revision', 'subscriptions'); \
     UPDATE @meta SET value = 3 WHERE name = 'version'";
 
 #[tokio::test]

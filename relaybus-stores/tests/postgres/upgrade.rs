@@ -13,6 +13,7 @@ use tokio::time::timeout;
 use crate::admin_kit::{Desk, open};
 use crate::kit::{Worker, at, connect, event, options};
 use crate::log::Warnings;
+use crate::subscribers::Note;
 
 const DROP_INDEXES: &str = "DROP INDEX @deliveries_moved, @deliveries_failing, @deliveries_dead_kinds, @deliveries_dead_order";
 /// Removes the revision from `meta`, because release 0.2.0 does not record one.
@@ -21,7 +22,9 @@ const NO_REVISION: &str =
 /// A transaction that has read the deliveries, and keeps its snapshot.
 const LONG_READER: &str = "BEGIN ISOLATION LEVEL REPEATABLE READ; SELECT count(*) FROM @deliveries";
 const DUMP: &str = "BEGIN ISOLATION LEVEL REPEATABLE READ; SET application_name = 'the dump'; SELECT FROM @events, @deliveries";
-const REVISION_4: &str = "DROP INDEX @events_age, @sessions_expiry, @deliveries_returned; UPDATE @meta SET value = 4 WHERE name IN ('revision', 'version')";
+/// The state after an upgrade from revision 4 has applied only the changes that the code requires.
+const WITHOUT_INDEXES: &str = "DROP INDEX @events_age, @sessions_expiry, @deliveries_returned";
+const REVISION_5: &str = "ALTER TABLE @events DROP xid; ALTER TABLE @subscriptions DROP details; UPDATE @meta SET value = 5 WHERE name = 'revision'";
 /// The index that `events_age` replaces.
 const BRIN: &str = "CREATE INDEX relaybus_events_created ON @events USING brin (created_at)";
 /// The timeout that fails a test if startup is blocked by an open transaction.
@@ -74,10 +77,9 @@ fn start_setup(desk: &Desk) -> JoinHandle<relaybus::Result<()>> {
     tokio::spawn(async move { store.complete_setup().await })
 }
 
-async fn await_revision_5(desk: &Desk) {
-    let recorded = "SELECT count(*) FROM @meta WHERE name = 'revision' AND value = 5";
-    until("the upgrade ends", async || {
-        number(desk, recorded).await == 1
+async fn await_indexes(desk: &Desk) {
+    until("every index is built", async || {
+        problems(&desk.store).await.is_empty()
     })
     .await;
 }
@@ -116,7 +118,7 @@ async fn a_long_reader_delays_the_upgrade_but_not_publishers() {
     end(reader).await;
     setup.await.unwrap().unwrap();
     assert_eq!(marker(&desk, "version").await, 5);
-    assert_eq!(marker(&desk, "revision").await, 5);
+    assert_eq!(marker(&desk, "revision").await, 6);
     assert_eq!(indexes(&desk).await, (12, 0));
     let filled = "SELECT count(*) FROM @deliveries WHERE updated_at IS NOT NULL";
     assert_eq!(number(&desk, filled).await, 4_503);
@@ -124,12 +126,35 @@ async fn a_long_reader_delays_the_upgrade_but_not_publishers() {
     assert_eq!(number(&desk, transactions).await, 3, "batches of 2,000");
 }
 
+#[tokio::test]
+async fn tables_of_revision_5_are_rejected_until_an_upgrade_that_rewrites_no_event() {
+    let desk = Desk::new().await;
+    desk.publish("past", None, "h").await;
+    desk.run(REVISION_5).await;
+    let file = "SELECT pg_relation_filenode('@events')::bigint";
+    let before: i64 = number(&desk, file).await;
+    let api = RelayBus::builder(open(&desk.schema)).setup_store(false);
+    let api = api.build().unwrap();
+    for rejected in [
+        api.publish_detached(Note(0)).await.map(drop),
+        api.start().await,
+    ] {
+        let error: String = rejected.unwrap_err().to_string();
+        assert!(error.contains("`setup`"), "{error}");
+    }
+    desk.store.setup().await.unwrap();
+    api.publish_detached(Note(0)).await.unwrap();
+    assert_eq!(number(&desk, "SELECT count(xid) FROM @events").await, 1);
+    assert_eq!(number(&desk, file).await, before);
+}
+
 /// Also checks that an interrupted index build is repeated.
 #[tokio::test]
 async fn an_index_build_does_not_block_the_startup_of_other_stores() {
     let _alone = ONE_AT_A_TIME.lock().await;
     let desk = Desk::new().await;
-    desk.run(&format!("{DROP_INDEXES}; {REVISION_4}")).await;
+    desk.run(&format!("{DROP_INDEXES}; {WITHOUT_INDEXES}"))
+        .await;
     let reader = desk.run(LONG_READER).await;
     let setup = start_setup(&desk);
     desk.until(1, BUILDING).await;
@@ -154,7 +179,7 @@ async fn an_index_build_does_not_block_the_startup_of_other_stores() {
     assert_eq!(indexes(&desk).await.0, 7);
     end(reader).await;
     // The other store continues the upgrade by itself.
-    await_revision_5(&desk).await;
+    await_indexes(&desk).await;
     assert_eq!(indexes(&desk).await, (12, 0));
 }
 
@@ -163,7 +188,7 @@ async fn an_index_build_does_not_block_the_startup_of_other_stores() {
 async fn a_database_dump_does_not_block_startup() {
     let _alone = ONE_AT_A_TIME.lock().await;
     let (desk, warnings) = (Desk::new().await, Warnings::collect());
-    desk.run(REVISION_4).await;
+    desk.run(WITHOUT_INDEXES).await;
     let dump = desk.run(DUMP).await;
     let bus = RelayBus::builder(desk.store.clone()).build().unwrap();
     timeout(HUNG, bus.start()).await.unwrap().unwrap();
@@ -201,7 +226,7 @@ async fn a_database_dump_does_not_block_startup() {
         .await;
     assert_eq!(warnings.count("will be retried"), 0);
     end(dump).await;
-    await_revision_5(&desk).await;
+    await_indexes(&desk).await;
     assert_eq!(problems(&replacement).await, "");
 }
 
@@ -209,7 +234,7 @@ async fn a_database_dump_does_not_block_startup() {
 async fn startup_does_not_wait_for_the_scheduling_index() {
     let _alone = ONE_AT_A_TIME.lock().await;
     let desk = Desk::new().await;
-    desk.run(REVISION_4).await;
+    desk.run(WITHOUT_INDEXES).await;
     desk.publish("e", None, "h").await;
     let report = desk
         .run("BEGIN ISOLATION LEVEL REPEATABLE READ; SELECT 1")
@@ -233,7 +258,7 @@ async fn startup_does_not_wait_for_the_scheduling_index() {
 async fn an_index_that_a_migration_tool_is_building_is_kept() {
     let _alone = ONE_AT_A_TIME.lock().await;
     let desk = Desk::new().await;
-    desk.run(REVISION_4).await;
+    desk.run(WITHOUT_INDEXES).await;
     let dump = desk.run(DUMP).await;
     let oid = "SELECT coalesce(to_regclass('@events_age')::oid::bigint, 0)";
     let tool = desk.run("CREATE INDEX CONCURRENTLY relaybus_events_age ON @events (created_at)");
@@ -244,7 +269,7 @@ async fn an_index_that_a_migration_tool_is_building_is_kept() {
         end(dump).await;
         begun
     });
-    await_revision_5(&desk).await;
+    await_indexes(&desk).await;
     assert_eq!(number(&desk, oid).await, begun);
 }
 
@@ -345,7 +370,7 @@ async fn the_exported_migration_sql_upgrades_the_tables_idempotently() {
         desk.run(&step.sql).await;
     }
     desk.store.parts().backend.verify().await.unwrap();
-    assert_eq!(marker(&desk, "revision").await, 5);
+    assert_eq!(marker(&desk, "revision").await, 6);
     assert_eq!(indexes(&desk).await, (12, 0));
     let new_tables: Vec<&String> = steps.iter().flat_map(|step| &step.new_tables).collect();
     let expected = ["busy_keys", "pauses", "actions", "reports", "subscriptions"]
@@ -365,9 +390,9 @@ async fn the_schema_script_also_replaces_an_invalid_index() {
     assert_eq!(indexes(&desk).await, (12, 0));
 }
 
-/// Teams that run their own migrations upgrade the program without touching the tables.
+/// Teams that run their own migrations may leave out the steps that the code does not require.
 #[tokio::test]
-async fn a_worker_runs_on_the_previous_schema_without_write_access_to_the_meta_table() {
+async fn a_worker_runs_without_write_access_to_the_meta_table() {
     let desk = Desk::new().await;
     let (schema, role) = (&desk.schema.name, format!("run_{}", desk.schema.name));
     desk.run(&format!(
@@ -415,7 +440,7 @@ async fn a_replaced_index_is_dropped_only_once_its_replacement_is_valid() {
     let desk = Desk::new().await;
     let replaced = "SELECT count(to_regclass('@events_created'))";
     assert_eq!(number(&desk, replaced).await, 0);
-    desk.run(&format!("{REVISION_4}; {BRIN}")).await;
+    desk.run(&format!("{WITHOUT_INDEXES}; {BRIN}")).await;
     let dump = desk.run(DUMP).await;
     let setup = start_setup(&desk);
     desk.until(1, BUILDING).await;

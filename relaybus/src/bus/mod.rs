@@ -283,7 +283,7 @@ impl<S: EventStore> RelayBus<S> {
     ///
     /// Unless `start` has subscribed the handlers, the first call does. A new subscriber also gets the events that were stored
     /// from one second before this bus was built. The call first completes the handlers' catch-up. If an open transaction delays
-    /// that for 30 seconds, or for one second if this bus has published, it runs only the other deliveries. The same applies to
+    /// that for 30 seconds, or for 3 seconds if this bus has published, it runs only the other deliveries. The same applies to
     /// [`RelayBus::drain`].
     ///
     /// # Errors

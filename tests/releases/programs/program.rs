@@ -3,6 +3,7 @@
 //! The store is the path of a SQLite file, a `postgres://` URL, or a `mongodb://` URL that names a
 //! database. `work` and `publish` exit when their standard input closes.
 
+mod backfills;
 mod features;
 mod records;
 mod vocabulary;
@@ -12,7 +13,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use relaybus::store::EventStore;
-use relaybus::{BoxError, DispatcherOptions, Envelope, Event, Handler, RelayBus};
+use relaybus::{Backfill, BoxError, DispatcherOptions, Envelope, Event, Handler, RelayBus};
 use relaybus_stores::mongodb::MongoOptions;
 use relaybus_stores::{PostgresStore, SqliteStore};
 use serde::{Deserialize, Serialize};
@@ -44,7 +45,7 @@ async fn main() -> Result {
     let arguments: Vec<String> = std::env::args().skip(1).collect();
     let [command, url, name @ ..] = &arguments[..] else {
         return Err(
-            "usage: program work|publish|write-data|write-features|dump <store> [worker name]"
+            "usage: program work|publish|interrupt-backfills|finish-backfill|write-data|write-features|dump <store> [worker or handler]"
                 .into(),
         );
     };
@@ -105,6 +106,17 @@ async fn run(command: &str, store: impl EventStore + Clone, name: String) -> Res
     match command {
         "work" => work(store, name).await,
         "publish" => publish(store).await,
+        "interrupt-backfills" => {
+            backfills::publish_notes(store.clone()).await?;
+            backfills::interrupt(store.clone(), "adopting", None).await?;
+            backfills::interrupt(store, "declared", Some(Backfill::All)).await?;
+            // The MongoDB driver can panic if a client is dropped while the runtime shuts down.
+            std::process::exit(0)
+        }
+        "finish-backfill" => {
+            backfills::finish(store, &name).await?;
+            std::process::exit(0)
+        }
         "write-data" => writer::write(store).await,
         _ => Err(format!("unknown command `{command}`").into()),
     }

@@ -34,6 +34,7 @@ mod subscriptions;
 mod timers;
 
 use customers::{dead_letters, erasure, key_rate};
+use subscriptions::{joins, owed, questions, races, receivers};
 
 /// One test for each scenario on the store that `TestDatabase::$store` creates.
 macro_rules! tests {
@@ -53,9 +54,43 @@ macro_rules! on {
     ($store:ident: $($more:tt)*) => {
         tests! { $store:
             subscriptions::a_subscribed_handler_receives_events_from_publishers_that_lack_it
-            subscriptions::workers_that_start_after_the_api_get_its_events_in_key_order
+            subscriptions::the_first_worker_gets_the_waiting_events_and_the_second_only_later_ones
             subscriptions::drain_handles_what_another_bus_published
             subscriptions::a_backfill_adds_and_an_unsubscribe_discards_hundreds_of_deliveries
+            owed::the_first_worker_gets_the_events_of_seventy_hours
+            owed::the_first_handler_of_a_type_gets_the_last_hour_without_a_question
+            owed::a_later_handler_takes_no_event_that_the_first_one_left
+            owed::a_handler_that_gains_a_type_gets_its_recent_events
+            owed::a_new_id_repeats_no_event_of_the_old_one
+            owed::start_neither_waits_for_transactions_nor_scans_events
+            owed::a_restart_that_changes_nothing_makes_no_catch_up
+            races::two_publishers_share_a_key_during_a_start
+            races::an_interrupted_catch_up_leaves_no_first_handler_behind
+            races::a_backfill_takes_no_waiting_event_from_a_first_handler
+            races::a_later_mark_takes_no_waiting_event_from_an_earlier_one
+            races::only_one_of_two_simultaneous_workers_is_first
+            races::retention_spares_the_events_that_a_mark_is_owed
+            races::an_operators_purge_spares_the_events_that_a_mark_is_owed
+            races::erasing_spares_the_payloads_that_a_mark_is_owed
+            races::erasing_spares_the_payloads_of_waiting_events
+            races::a_hand_over_includes_the_events_that_a_mark_is_owed
+            questions::an_operator_answers_with_the_backfill_that_status_offers
+            questions::an_operator_answers_that_no_past_event_is_needed
+            questions::the_code_answers_with_all_past_events
+            questions::the_code_answers_with_a_period
+            questions::the_code_answers_with_no_past_event
+            questions::a_question_outlasts_a_restart_and_holds_up_no_other_handler
+            questions::a_new_handler_of_a_served_and_a_waiting_type_asks
+            questions::a_new_handler_of_a_served_type_does_not_ask_if_nothing_waits
+            questions::a_running_handler_leaves_the_old_events_of_a_gained_type_to_status
+            questions::a_handler_leaves_the_waiting_events_of_another_version_to_status
+            receivers::a_receiver_stores_a_type_whose_handler_starts_later
+            receivers::messages_without_keys_stay_in_order_and_never_park
+            receivers::a_type_that_declares_no_key_gets_no_implicit_one
+            receivers::received_events_wait_for_a_handler_although_a_route_came_first
+            receivers::a_routes_backfill_skips_received_events
+            joins::three_first_handlers_get_overdue_events_in_the_order_of_their_due_times
+            joins::a_backfill_keeps_the_delayed_events_that_another_handler_moves
             dead_letters::every_death_is_announced_once_among_several_buses
             dead_letters::drain_handles_the_announcements_of_its_own_dead_letters
             dead_letters::concurrent_announcements_keep_the_order_of_each_key
@@ -136,8 +171,23 @@ macro_rules! on_durable {
     };
 }
 
-on! { memory:
-    subscriptions::a_worker_starts_beside_a_long_transaction_and_gets_its_events_in_key_order
+/// Adds the scenarios in which a worker subscribes while a publisher's transaction is open, which SQLite does not allow.
+macro_rules! with_late_events {
+    ($on:ident, $store:ident: $($more:tt)*) => {
+        $on! { $store:
+            subscriptions::a_worker_starts_beside_a_long_transaction_and_gets_its_events_in_key_order
+            owed::a_late_event_is_found_among_thousands_and_no_past_one_runs
+            races::a_follower_does_not_overtake_a_late_event
+            races::a_catch_up_waits_for_an_open_publisher_and_status_names_it
+            races::the_mark_precedes_the_first_event_that_sees_the_subscription
+            races::only_the_keys_with_a_gained_type_wait_for_an_open_transaction
+            joins::a_join_after_the_mark_neither_hides_a_late_event_nor_revives_a_past_one
+            $($more)*
+        }
+    };
+}
+
+with_late_events! { on, memory:
     timers::timers_outlast_thirty_days_of_purging_and_erasing
 }
 on_durable! { sqlite:
@@ -146,15 +196,13 @@ on_durable! { sqlite:
     jobs::waiting_inside_a_transaction_is_an_error
 }
 #[cfg(feature = "postgres")]
-on_durable! { postgres:
-    subscriptions::a_worker_starts_beside_a_long_transaction_and_gets_its_events_in_key_order
+with_late_events! { on_durable, postgres:
     subscriptions::a_transaction_with_an_old_snapshot_publishes_to_a_new_subscription
     timers::firing_a_timer_does_not_deadlock_with_a_transaction_that_cancels_it
     timers::a_timer_fires_although_publishers_keep_its_ordering_key_locked
     timers::a_publisher_with_a_wrong_clock_schedules_by_the_servers_clock
 }
 #[cfg(feature = "mongodb")]
-on_durable! { mongodb:
-    subscriptions::a_worker_starts_beside_a_long_transaction_and_gets_its_events_in_key_order
+with_late_events! { on_durable, mongodb:
     timers::a_publisher_with_a_wrong_clock_schedules_by_the_servers_clock
 }

@@ -20,6 +20,7 @@ pub(crate) async fn a_transport_finds_its_positions_and_the_events_that_the_inbo
         .handler(Handler::raw("audit", ["a.v1"], |_, _| async {}))
         .transport(broker.clone())
         .receive_from("broker", ["orders"])
+        .drop_unhandled_messages(true)
         .build()
         .unwrap();
     bus.start().await.unwrap();

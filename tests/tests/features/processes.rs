@@ -98,7 +98,7 @@ pub(crate) async fn a_backfill_that_is_killed_twice_delivers_each_event_once(
     let past: u32 =
         std::env::var("RELAYBUS_BACKFILL_EVENTS").map_or(1_100, |text| text.parse().unwrap());
     let bus = observer(database).await;
-    // Subscribe `ledger` first, or it would adopt the events in a second backfill.
+    // Subscribe `ledger` first, so that only the backfill adds deliveries.
     start_worker(database, "v1").await.stop().await;
     for first in (0..past).step_by(1_000) {
         let events: EventBatch = (first..past.min(first + 1_000)).map(opened).collect();

@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use relaybus::clock::Timestamp;
 use relaybus::recurring::{CatchUp, Recurring, cron};
-use relaybus::store::operate::{Existing, ReportKind};
-use relaybus::store::{EventQuery, EventStore};
+use relaybus::store::operate::Existing;
+use relaybus::store::{EventQuery, EventStore, StateKind};
 use relaybus::{Envelope, Event, Handler, MemoryStore, RelayBus};
 use relaybus_testing::FakeClock;
 use serde::{Deserialize, Serialize};
@@ -24,12 +24,11 @@ pub(crate) async fn continue_schedule(dump: &RelayBus) {
     let last_tick: Timestamp = ticks.map(|event| event.occurred_at).max().unwrap();
 
     let copy = MemoryStore::new();
-    let (from, to) = (&*dump.store().parts().admin, &*copy.parts().admin);
-    let records = from
-        .reports(ReportKind::Recurring, Timestamp::EPOCH..Timestamp::MAX, 10)
-        .await
-        .unwrap();
-    to.put_reports(&records, Existing::Replace).await.unwrap();
+    let (from, to) = (&dump.store().parts().state, &copy.parts().state);
+    for (name, body) in from.read_state(StateKind::Recurring).await.unwrap() {
+        let copied = to.write_state(StateKind::Recurring, &name, Some(&body), Existing::Replace);
+        copied.await.unwrap();
+    }
 
     let schedule = Recurring::new("report", cron!("* * * * * *", "Europe/Berlin"), |_| {
         ReportDue {}

@@ -1,5 +1,5 @@
-//! The previous release beside the current code: an upgrade under traffic, a crash and restart of
-//! the old worker, and a rollback.
+//! The previous release beside the current code: an upgrade under traffic and during backfills, a crash and restart of
+//! the old worker, and a rollback. The new version also has a new handler.
 //!
 //! Each handler publishes an `Applied` event in the transaction that completes its delivery. These
 //! events are a journal of what was committed, in the same form on every store.
@@ -11,8 +11,12 @@
     reason = "tests of real processes, in real time"
 )]
 
+#[allow(dead_code, reason = "only the previous release publishes the notes")]
+#[path = "../../programs/backfills.rs"]
+mod backfills;
 mod compile;
 mod manual;
+mod new_handler;
 mod process;
 mod scheduling;
 mod timers;
@@ -23,7 +27,7 @@ use std::sync::{Arc, LazyLock, Mutex};
 use std::time::Duration;
 
 use relaybus::store::EventStore;
-use relaybus::{DispatcherOptions, Envelope, Event, Handler, RelayBus};
+use relaybus::{Backfill, DispatcherOptions, Envelope, Event, Handler, RelayBus};
 use relaybus_releases::PostgresDatabase;
 use relaybus_servers::mongodb::Mongodb;
 use relaybus_servers::wait::Wait;
@@ -31,6 +35,7 @@ use relaybus_stores::mongodb::MongoOptions;
 use relaybus_stores::{PostgresStore, SqliteStore};
 use serde::{Deserialize, Serialize};
 
+use new_handler::NewHandler;
 use process::{PROGRAM, Process};
 
 /// The release that runs beside the current code.
@@ -110,6 +115,7 @@ async fn upgrade_and_rollback_on_mongodb() {
 }
 
 async fn upgrade_and_roll_back<S: EventStore + Clone>(url: &str, open: impl AsyncFnOnce() -> S) {
+    Process::run(&["interrupt-backfills", url]).await;
     let mut traffic = Traffic {
         old: Process::start(&["publish", url]),
         new: None,
@@ -118,45 +124,43 @@ async fn upgrade_and_roll_back<S: EventStore + Clone>(url: &str, open: impl Asyn
     let mut old = Process::start(&["work", url, "old"]);
     traffic.until_handled_by(&mut old).await;
 
-    let is_set_up = AtomicBool::new(false);
     let upgrade = async {
         let store = open().await;
         store.setup().await.unwrap();
-        is_set_up.store(true, Ordering::SeqCst);
         store
     };
-    let publishing = traffic.until("the setup ends", || is_set_up.load(Ordering::SeqCst));
-    let (store, ()) = tokio::join!(upgrade, publishing);
+    let store = traffic.during("the setup ends", upgrade).await;
 
     // The old worker continues on the upgraded store, then shares it with a new worker.
     traffic.new = Some(publisher::<Changed>(store.clone(), "apply"));
     traffic.until_handled_by(&mut old).await;
     let handled = Arc::new(AtomicU64::new(0));
-    let new = new_worker(store.clone(), &handled);
-    new.start().await.unwrap();
+    let mut audit = NewHandler::default();
+    let new = new_worker(store.clone(), &handled, audit.handler());
+    audit.subscribe(&new, &mut traffic).await;
     let has_worked = || handled.load(Ordering::SeqCst) >= EVENTS_PER_PHASE;
     traffic
         .until("the new worker handles events", has_worked)
         .await;
+    for id in ["adopting", "declared"] {
+        backfills::finish(store.clone(), id).await.unwrap();
+    }
 
     // Kill the old worker between a handler's write and its commit. The kill runs concurrently with publishing, because
     // on SQLite the hanging handler blocks the publishers.
-    let is_killed = AtomicBool::new(false);
     let kill = async {
         old.send("hang");
         until("the old worker hangs", async || old.count("hanging") == 1).await;
         drop(old);
-        is_killed.store(true, Ordering::SeqCst);
     };
-    let publishing = traffic.until("the old worker is killed", || {
-        is_killed.load(Ordering::SeqCst)
-    });
-    tokio::join!(kill, publishing);
+    traffic.during("the old worker is killed", kill).await;
     let mut old = Process::start(&["work", url, "restarted"]);
     traffic.until_handled_by(&mut old).await;
 
     // Roll back the deployment: restarted processes of the old release must handle the events that the new release
     // published.
+    let interrupted = backfills::interrupt(store.clone(), "newer", Some(Backfill::All));
+    interrupted.await.unwrap();
     new.stop().await.unwrap();
     old.stop().await;
     traffic.publish_round().await;
@@ -178,7 +182,9 @@ async fn upgrade_and_roll_back<S: EventStore + Clone>(url: &str, open: impl Asyn
     })
     .await;
     old.stop().await;
+    Process::run(&["finish-backfill", url, "newer"]).await;
 
+    audit.check(store.clone(), traffic.rounds).await;
     check_journal(store, traffic.rounds).await;
 }
 
@@ -230,6 +236,16 @@ impl Traffic {
             .await;
     }
 
+    async fn during<T>(&mut self, what: &str, work: impl Future<Output = T>) -> T {
+        let has_ended = AtomicBool::new(false);
+        let work = async {
+            let result: T = work.await;
+            has_ended.store(true, Ordering::SeqCst);
+            result
+        };
+        tokio::join!(work, self.until(what, || has_ended.load(Ordering::SeqCst))).0
+    }
+
     /// Publishes one event per account, and repeats that until `condition` holds.
     async fn until(&mut self, what: &str, mut condition: impl FnMut() -> bool) {
         until(what, async || {
@@ -262,7 +278,11 @@ impl Traffic {
     }
 }
 
-fn new_worker(store: impl EventStore + Clone, handled: &Arc<AtomicU64>) -> RelayBus {
+fn new_worker(
+    store: impl EventStore + Clone,
+    handled: &Arc<AtomicU64>,
+    added: Handler,
+) -> RelayBus {
     let (journal, handled) = (
         publisher::<Applied>(store.clone(), "record"),
         Arc::clone(handled),
@@ -284,7 +304,8 @@ fn new_worker(store: impl EventStore + Clone, handled: &Arc<AtomicU64>) -> Relay
     let bus = RelayBus::builder(store)
         .transaction_timeout("60s")
         .dispatcher(options.lease("3s").poll_interval("50ms"))
-        .handler(apply);
+        .handler(apply)
+        .handler(added);
     bus.build().unwrap().any()
 }
 

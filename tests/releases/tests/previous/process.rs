@@ -8,7 +8,7 @@ use std::sync::{Arc, LazyLock, Mutex};
 
 use relaybus_servers::ChildProcess;
 
-use crate::{PREVIOUS, compile};
+use crate::{PREVIOUS, compile, until};
 
 /// The test program, compiled once against the previous release.
 pub(crate) static PROGRAM: LazyLock<PathBuf> =
@@ -23,6 +23,13 @@ pub(crate) struct Process {
 impl Process {
     pub(crate) fn start(arguments: &[&str]) -> Self {
         Self::of(&PROGRAM, arguments)
+    }
+
+    /// Runs a command that ends by itself, and checks that it succeeds.
+    pub(crate) async fn run(arguments: &[&str]) {
+        let mut child: ChildProcess = Self::start(arguments).child;
+        until(arguments[0], async || child.try_wait().unwrap().is_some()).await;
+        assert!(child.wait().unwrap().success(), "{arguments:?}");
     }
 
     pub(crate) fn of(program: &Path, arguments: &[&str]) -> Self {

@@ -30,8 +30,7 @@ pub(super) struct Row {
     pub(super) steps: &'static [Step],
     /// The names of the tasks that the new handlers must record in the journal for each event.
     pub(super) duties: &'static [&'static str],
-    /// Whether the change moves work to another handler id. Events may then be reported as missed, and an undocumented
-    /// deployment order may handle them twice.
+    /// Whether the change moves work to another handler id. An undocumented deployment order may then handle events twice.
     pub(super) may_repeat: bool,
 }
 

@@ -8,10 +8,8 @@ use std::time::Duration;
 
 use relaybus::admin::{Action, Actor, NeedKind};
 use relaybus::clock::{Timestamp, VirtualClock};
-use relaybus::observe::{Observer, ReceiveFinished};
 use relaybus::retry::RetryOverrides;
 use relaybus::store::{DeliveryQuery, DeliveryStatus};
-use relaybus::transport::ReceiveOutcome;
 use relaybus::{DispatcherOptions, Error, EventBatch, RelayBus, Result, Route};
 use relaybus_testing::InMemoryBroker;
 use relaybus_tests::database::TestDatabase;
@@ -70,7 +68,6 @@ type Done = Vec<(Order, u64)>;
 pub(super) struct Journal {
     done: Arc<Mutex<BTreeMap<&'static str, Done>>>,
     is_draining: Arc<AtomicBool>,
-    has_ignored: Arc<AtomicBool>,
     tick: Duration,
 }
 
@@ -104,21 +101,12 @@ impl Journal {
     }
 }
 
-/// Detects events that the inbox ignored. An operator would find them in the log.
-impl Observer for Journal {
-    fn receive_finished(&self, report: &ReceiveFinished<'_>) {
-        let is_ignored = matches!(report.outcome, Ok(ReceiveOutcome::Ignored));
-        self.has_ignored.fetch_or(is_ignored, Ordering::SeqCst);
-    }
-}
-
 pub(super) struct Services<'r> {
     row: &'r Row,
     is_documented: bool,
     /// The database and the journal of the sending service, and then those of the receiving service.
     sides: [(TestDatabase, Journal); 2],
     broker: InMemoryBroker,
-    group: &'static str,
     clock: Option<VirtualClock>,
     tick: Duration,
     running: BTreeMap<Part, (RelayBus, Version)>,
@@ -149,7 +137,6 @@ impl<'r> Services<'r> {
                 )
             }),
             broker: InMemoryBroker::new(),
-            group: "receiver",
             clock,
             tick,
             running: BTreeMap::new(),
@@ -173,7 +160,7 @@ impl<'r> Services<'r> {
             bus = bus.clock(clock);
         }
         let handlers = self.row.handlers[usize::from(version == Version::New)];
-        let transport = Arc::new(self.broker.transport("broker", self.group));
+        let transport = Arc::new(self.broker.transport("broker", "receiver"));
         let route = Route::to("broker", "orders").retry(RetryOverrides {
             initial_delay: Some(self.tick),
             max_delay: Some(self.tick),
@@ -186,8 +173,7 @@ impl<'r> Services<'r> {
             (Part::Route, Version::New) => bus.transport(transport).route((self.row.route)(route)),
             (Part::Receiver, _) => handlers(bus, journal)
                 .transport(transport)
-                .receive_from("broker", ["orders"])
-                .observer(Arc::new(journal.clone())),
+                .receive_from("broker", ["orders"]),
         };
         let bus = bus.build().unwrap();
         start(&bus).await.unwrap();
@@ -299,7 +285,7 @@ impl<'r> Services<'r> {
         }
     }
 
-    async fn apply_remedies(&mut self) {
+    async fn apply_remedies(&self) {
         for bus in self.services() {
             if self.is_documented {
                 let all = bus
@@ -317,9 +303,7 @@ impl<'r> Services<'r> {
             for need in bus.admin().needs().await.unwrap() {
                 match (need.kind, need.remedy) {
                     (NeedKind::Dead, Some(remedy)) => self.act(bus, remedy).await,
-                    (NeedKind::Missed, _) if self.is_documented => {
-                        assert!(self.row.may_repeat, "{}", need.detail);
-                    }
+                    (NeedKind::Missed, _) if self.is_documented => panic!("{}", need.detail),
                     _ if self.is_documented => {}
                     (NeedKind::Missed | NeedKind::NoWorker, Some(remedy)) => {
                         self.act(bus, remedy).await
@@ -327,13 +311,6 @@ impl<'r> Services<'r> {
                     _ => {}
                 }
             }
-        }
-        // If the receiver ignored an event, recover it by rereading the topic with a new consumer group.
-        if self.sides[1].1.has_ignored.swap(false, Ordering::SeqCst) {
-            assert!(!self.is_documented, "the receiver dropped an event");
-            self.group = "replay";
-            let before = self.start_part(Part::Receiver, Version::New).await;
-            before.unwrap().stop().await.unwrap();
         }
     }
 

@@ -1,65 +1,22 @@
 //! Durable subscriptions with several buses in one process, each with its own connections and caches.
 
-use std::sync::{Arc, Mutex};
+pub(crate) mod joins;
+mod kit;
+pub(crate) mod owed;
+pub(crate) mod questions;
+pub(crate) mod races;
+pub(crate) mod receivers;
+mod stress;
 
-use relaybus::admin::{Action, Actor, HandlerId};
+use kit::{Bus, Handled, act, backfill, built, finish, id, run, started};
+use relaybus::admin::Action;
 use relaybus::store::EventStore;
-use relaybus::{Event, EventBatch, Handler, RelayBus};
+use relaybus::{Event, EventBatch};
 use relaybus_tests::database::TestDatabase;
-use relaybus_tests::deployment::{Closed, Opened, number_of, opened, start};
-
-use crate::checks::{by_key, until};
-
-/// The `number` of each event that one handler has handled, on any worker.
-#[derive(Clone, Default)]
-struct Handled(Arc<Mutex<Vec<u32>>>);
-
-impl Handled {
-    fn handler(&self, id: &str) -> Handler {
-        let handled = self.clone();
-        Handler::raw(id, [Opened::TYPE], move |event, _| {
-            handled.0.lock().unwrap().push(number_of(&event));
-            async {}
-        })
-    }
-
-    async fn expect(&self, numbers: std::ops::Range<u32>) {
-        until("all events are handled", async || {
-            self.0.lock().unwrap().len() >= numbers.len()
-        })
-        .await;
-        assert_eq!(by_key(self.0.lock().unwrap().clone()), by_key(numbers));
-    }
-}
-
-async fn bus(database: &TestDatabase, handlers: impl IntoIterator<Item = Handler>) -> RelayBus {
-    let builder = RelayBus::builder(database.open().await);
-    handlers
-        .into_iter()
-        .fold(builder, |builder, handler| builder.handler(handler))
-        .build()
-        .unwrap()
-}
-
-async fn started(database: &TestDatabase, handlers: impl IntoIterator<Item = Handler>) -> RelayBus {
-    let bus = bus(database, handlers).await;
-    start(&bus).await.unwrap();
-    bus
-}
-
-async fn act(bus: &RelayBus, action: Action) -> u64 {
-    let admin = bus.admin();
-    let plan = admin.plan(action).await.unwrap();
-    loop {
-        match admin.act(plan.clone(), &Actor::new("test"), "").await {
-            Err(error) if error.to_string().contains("of the MongoDB session") => {}
-            done => return done.unwrap().count,
-        }
-    }
-}
+use relaybus_tests::deployment::{Closed, opened};
 
 /// Publishes an event in a way that `number` selects: detached, detached with an explicit id, or in a transaction.
-async fn publish(bus: &RelayBus, number: u32) {
+async fn publish(bus: &Bus, number: u32) {
     match number % 3 {
         0 => drop(bus.publish_detached(opened(number)).await.unwrap()),
         1 => drop(
@@ -107,7 +64,7 @@ pub(crate) async fn a_subscribed_handler_receives_events_from_publishers_that_la
     api.stop().await.unwrap();
 }
 
-pub(crate) async fn workers_that_start_after_the_api_get_its_events_in_key_order(
+pub(crate) async fn the_first_worker_gets_the_waiting_events_and_the_second_only_later_ones(
     database: &TestDatabase,
 ) {
     let (ledger, audit) = (Handled::default(), Handled::default());
@@ -118,7 +75,7 @@ pub(crate) async fn workers_that_start_after_the_api_get_its_events_in_key_order
     api.publish_all_detached(EventBatch::from_iter((20..620).map(opened)))
         .await
         .unwrap();
-    let first = bus(database, [ledger.handler("ledger")]).await;
+    let first = built(database, None, [ledger.handler("ledger")]).await;
     let publishing = async {
         for number in 620..650 {
             publish(&api, number).await;
@@ -128,17 +85,14 @@ pub(crate) async fn workers_that_start_after_the_api_get_its_events_in_key_order
     start.unwrap();
     ledger.expect(0..650).await;
 
-    // The first worker's adoption does not hide the events from the second.
     let second = started(database, [audit.handler("audit")]).await;
-    second.until_idle().await.unwrap();
-    let adopted = audit.0.lock().unwrap().clone();
-    assert_eq!(
-        by_key(adopted.into_iter().filter(|number| *number < 620)),
-        by_key(0..620)
-    );
-    for bus in [first, second, api] {
-        bus.stop().await.unwrap();
+    for number in 650..680 {
+        publish(&api, number).await;
     }
+    finish([first, second]).await;
+    ledger.assert(0..680);
+    audit.assert(650..680);
+    api.stop().await.unwrap();
 }
 
 pub(crate) async fn a_worker_starts_beside_a_long_transaction_and_gets_its_events_in_key_order(
@@ -146,13 +100,13 @@ pub(crate) async fn a_worker_starts_beside_a_long_transaction_and_gets_its_event
 ) {
     let (ledger, audit) = (Handled::default(), Handled::default());
     let api = started(database, [ledger.handler("ledger")]).await;
-    let worker = bus(database, [audit.handler("audit")]).await;
+    let worker = built(database, None, [audit.handler("audit")]).await;
     let mut open = api.begin().await.unwrap();
     let events = EventBatch::from_iter((0..10).map(opened));
     api.publish_all(open.store_transaction(), events)
         .await
         .unwrap();
-    // This event commits before the handler subscribes, so the backfill must leave it out.
+    // This event commits before the handler subscribes, so the catch-up must leave it out.
     // relaybus-lint: allow(publish_detached): the event must commit beside the open transaction
     api.publish_detached(opened(99))
         .key("beside")
@@ -168,7 +122,7 @@ pub(crate) async fn a_worker_starts_beside_a_long_transaction_and_gets_its_event
     api.stop().await.unwrap();
 }
 
-/// This cannot happen on MongoDB, where `bus.start` waits for all older transactions, even read-only ones.
+/// On MongoDB, a catch-up waits for all older transactions, even read-only ones.
 #[cfg(feature = "postgres")]
 pub(crate) async fn a_transaction_with_an_old_snapshot_publishes_to_a_new_subscription(
     database: &TestDatabase,
@@ -182,6 +136,7 @@ pub(crate) async fn a_transaction_with_an_old_snapshot_publishes_to_a_new_subscr
     let connection = old.connection::<sqlx::PgConnection>().unwrap();
     sqlx::raw_sql("SELECT 1").execute(connection).await.unwrap();
     let worker = started(database, [ledger.handler("ledger")]).await;
+    worker.until_idle().await.unwrap();
     api.publish(&mut old, opened(0)).await.unwrap();
     old.commit().await.unwrap();
     ledger.expect(0..1).await;
@@ -193,27 +148,22 @@ pub(crate) async fn a_backfill_adds_and_an_unsubscribe_discards_hundreds_of_deli
     database: &TestDatabase,
 ) {
     let api = started(database, []).await;
-    let events: EventBatch = (0..600).map(opened).collect();
-    api.publish_all_detached(events).await.unwrap();
-    // An added type adopts no past events.
-    let earlier = Handler::raw("ledger", [Closed::TYPE], |_, _| async {});
-    for handler in [earlier, Handled::default().handler("ledger")] {
-        let worker = started(database, [handler]).await;
-        worker.until_idle().await.unwrap();
-        worker.stop().await.unwrap();
-    }
-    let handler = HandlerId::new("ledger").unwrap();
+    run(
+        database,
+        [Handled::default().taking("ledger", &[Closed::TYPE])],
+    )
+    .await;
+    // A gained type takes no waiting event if one is this old.
+    let earlier: Bus = kit::publisher(database, 2 * kit::HOUR).await;
+    kit::publish(&earlier, kit::batch(0..600)).await;
+    run(database, [Handled::default().handler("ledger")]).await;
     for added in [600, 0] {
-        let backfill = Action::Backfill {
-            handler: handler.clone(),
-            since: None,
-        };
-        assert_eq!(act(&api, backfill).await, added);
+        assert_eq!(act(&api, backfill("ledger")).await, added);
     }
     assert_eq!(api.admin().pauses().await.unwrap(), []);
     publish(&api, 600).await;
     let unsubscribe = Action::Unsubscribe {
-        handler,
+        handler: id("ledger"),
         event_type: None,
         discard: true,
     };
@@ -225,20 +175,14 @@ pub(crate) async fn a_backfill_adds_and_an_unsubscribe_discards_hundreds_of_deli
 
 pub(crate) async fn drain_handles_what_another_bus_published(database: &TestDatabase) {
     let ledger: Handled = Handled::default();
-    let api: RelayBus = bus(database, []).await;
-    let worker: RelayBus = bus(database, [ledger.handler("ledger")]).await;
+    let api: Bus = built(database, None, []).await;
+    let worker: Bus = built(database, None, [ledger.handler("ledger")]).await;
     api.store().setup().await.unwrap();
     for numbers in [0..30, 30..60] {
         for number in numbers {
             publish(&api, number).await;
         }
-        let attempts: usize = loop {
-            match worker.drain().await {
-                Err(error) if error.to_string().contains("of the MongoDB session") => {}
-                done => break done.unwrap(),
-            }
-        };
-        assert_eq!(attempts, 30);
+        assert_eq!(worker.drain().await.unwrap(), 30);
     }
     ledger.expect(0..60).await;
     worker.stop().await.unwrap();
