@@ -293,7 +293,8 @@ async fn subscribe_without_adoption(api: &RelayBus, id: HandlerId, taken: EventT
     let ready: [Subscription; 1] = [Subscription::new(id, taken, api.admin().now().await?)];
     let store = &api.store().parts().subscriptions;
     store.add_subscriptions(&ready).await?;
-    Ok(store.confirm_subscriptions(&ready).await?)
+    store.confirm_subscriptions(&ready).await?;
+    Ok(store.advance_version().await?)
 }
 
 pub async fn act(bus: &RelayBus, action: Action) -> Result {

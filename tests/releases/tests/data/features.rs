@@ -19,7 +19,7 @@ use serde_json::Value;
 pub(crate) use self::vocabulary::PREFIX;
 use self::vocabulary::{Call, Changed, Mail, Mirror, Note, Secret, Text, listing};
 use crate::scenario::act;
-use crate::{read, recurring, routes};
+use crate::{read, records, recurring, routes};
 
 /// The ids of the events that each handler has handled, in order.
 type Calls = Arc<Mutex<BTreeMap<&'static str, Vec<String>>>>;
@@ -44,6 +44,9 @@ pub(crate) async fn run(store: impl EventStore + Clone, release: &str, store_nam
     }
     if !["0.3.0", "0.4.0"].contains(&release) {
         routes::continue_backfill(store.clone()).await;
+    }
+    if records::are_in(release) {
+        records::run(store.clone()).await;
     }
     let alias: String = publish_without_handlers(store).await;
 

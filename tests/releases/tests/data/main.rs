@@ -12,6 +12,7 @@ mod migrator;
 mod mongodb;
 #[cfg(feature = "postgres")]
 mod postgres;
+mod records;
 mod recurring;
 mod routes;
 mod scenario;
