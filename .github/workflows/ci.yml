@@ -22,16 +22,34 @@ jobs:
     timeout-minutes: 120
     # The suite installs its Debian packages only as root. `--init` reaps the processes that the tests kill.
     container:
-      image: rust:1.95.0-bookworm
+      image: rust:1.100.1-trixie
       options: --init --shm-size=1g
     steps:
       - uses: actions/checkout@v5
       - name: Let root use the checkout
         run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
-      # The browser tests use Playwright, and Debian 12 has only Node.js 18.
+      # The tests' tools need newer versions than Debian's.
       - uses: actions/setup-node@v5
         with:
-          node-version: 20
+          node-version: 26
+      - uses: actions/setup-go@v6
+        with:
+          go-version: "1.27"
+          cache: false
+      - uses: actions/setup-java@v5
+        with:
+          distribution: temurin
+          java-version: 25
+      - uses: stCarolas/setup-maven@v5
+        with:
+          maven-version: 3.10.3
+      - uses: actions/setup-python@v6
+        with:
+          python-version-file: .python-version
+      - uses: stCarolas/setup-maven@v5
+        with:
+          maven-version: 3.10.3
+      - uses: actions/setup-python@v6
       - uses: mamba-org/setup-micromamba@v2
         with:
           micromamba-binary-path: /usr/local/bin/micromamba

@@ -36,7 +36,7 @@ jobs:
     timeout-minutes: 180
     # The setup is that of `full-suite` in ci.yml. The part `network` also needs to configure the container's network.
     container:
-      image: rust:1.95.0-bookworm
+      image: rust:1.100.1-trixie
       options: --init --shm-size=1g ${{ matrix.part == 'network' && '--privileged' || '' }}
     env:
       CARGO_INCREMENTAL: 0
@@ -44,14 +44,32 @@ jobs:
       - uses: actions/checkout@v5
       - name: Let root use the checkout
         run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
+      # The tests' tools need newer versions than Debian's.
       - uses: actions/setup-node@v5
         with:
-          node-version: 20
+          node-version: 26
+      - uses: actions/setup-go@v6
+        with:
+          go-version: "1.27"
+          cache: false
+      - uses: actions/setup-java@v5
+        with:
+          distribution: temurin
+          java-version: 25
+      - uses: stCarolas/setup-maven@v5
+        with:
+          maven-version: 3.10.3
+      - uses: actions/setup-python@v6
+        with:
+          python-version-file: .python-version
+      - uses: stCarolas/setup-maven@v5
+        with:
+          maven-version: 3.10.3
+      - uses: actions/setup-python@v6
       - uses: mamba-org/setup-micromamba@v2
         with:
           micromamba-binary-path: /usr/local/bin/micromamba
           init-shell: none
-      - run: apt-get update && apt-get install -y --no-install-recommends python3-pip
       - run: rustup toolchain install
       - run: cargo --locked xtask release ${{ matrix.part }}
       - uses: actions/upload-artifact@v4
