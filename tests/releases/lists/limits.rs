@@ -27,7 +27,9 @@ pub(crate) async fn start_worker(store: impl EventStore + Clone) -> Result<Relay
     eraser.drain().await?;
     eraser.purge_expired().await?;
 
-    let export = handler("erp.export").global_concurrency(1);
+    let export = handler("erp.export")
+        .global_concurrency(1)
+        .key_rate(10, Duration::from_secs(1));
     let worker = RelayBus::builder(store)
         .durable_subscriptions(true)
         .recurring(Recurring::new("export", cron!("@yearly", "UTC"), |_| {
