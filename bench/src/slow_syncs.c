@@ -6,7 +6,7 @@
 #include <unistd.h>
 
 static int sync_with(long call, int file) {
-    char link[64], path[4096] = {0};
+    char link[64], path[4096] = {};
     snprintf(link, sizeof link, "/proc/self/fd/%d", file);
     if (readlink(link, path, sizeof path - 1) > 0 && strstr(path, "slow-syncs")) usleep(2000);
     return syscall(call, file);

@@ -16,13 +16,13 @@ use crate::subscriptions::subscribe;
 
 const CHROMIUM: &str = "chromium-headless-shell";
 /// The npm packages that the browser script needs. Neither has dependencies.
-const PACKAGES: [&str; 2] = ["playwright-core@1.64.1", "axe-core@4.14.1"];
+const PACKAGES: [&str; 2] = ["playwright-core@1.66.1", "axe-core@4.14.2"];
 
 pub(crate) fn browse(evening: &Evening, play: &str, scripts: &str) {
     let packages = tools::once(&PACKAGES.join("-"), |folder| {
         std::fs::create_dir(folder)?;
         let arguments = ["install", "--ignore-scripts", "--no-audit", "--prefix"];
-        run(Command::new(installed("npm", "npm"))
+        run(Command::new(tools::required("npm", "Node.js 26")?)
             .args(arguments)
             .arg(folder)
             .args(PACKAGES))
@@ -30,7 +30,7 @@ pub(crate) fn browse(evening: &Evening, play: &str, scripts: &str) {
     let mut web = evening.command(env!("CARGO_BIN_EXE_relaybus"));
     web.args(["web", "--listen", "127.0.0.1:0", "--hide", "email"]);
     let mut web = Process::start(web, evening.folder.path()).unwrap();
-    let mut node = Command::new(installed("nodejs", "node"));
+    let mut node = Command::new(tools::required("node", "Node.js 26").unwrap());
     node.arg(concat!(
         env!("CARGO_MANIFEST_DIR"),
         "/tests/operate/browser.mjs"

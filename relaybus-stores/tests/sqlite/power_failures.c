@@ -1,5 +1,6 @@
 // Replaces the C library's syncs in a test process. A sync copies the file to `<name>.synced`, which is what a power
 // failure would leave of it, and appends one byte to the file that `SYNCS` names.
+#define _GNU_SOURCE
 #include <fcntl.h>
 #include <stdio.h>
 #include <stdlib.h>
@@ -9,7 +10,7 @@
 #include <unistd.h>
 
 int fsync(int file) {
-    char link[64], path[4096] = {0};
+    char link[64], path[4096] = {};
     struct stat status;
     off_t offset = 0;
     int counter = open(getenv("SYNCS"), O_WRONLY | O_CREAT | O_APPEND, 0600);

@@ -125,7 +125,7 @@ fn after_power_failure(folder: &TempDir, role: &str) -> (PathBuf, u64) {
     let file = |name: &str| folder.path().join(name);
     std::fs::write(file("syncs.c"), include_str!("power_failures.c")).unwrap();
     let mut compiler = Command::new("cc");
-    compiler.args(["-shared", "-fPIC", "-o", "syncs.so", "syncs.c"]);
+    compiler.args(["-std=c23", "-shared", "-fPIC", "-o", "syncs.so", "syncs.c"]);
     assert!(compiler.current_dir(folder).status().unwrap().success());
 
     let mut service = Command::new(std::env::current_exe().unwrap());

@@ -74,9 +74,13 @@ pub fn conda_with(package: &str, additions: &[String], version: &str) -> Result<
     })
 }
 
-/// Returns the Go compiler on `PATH`, or else installs one.
-pub(crate) fn go() -> Result<PathBuf> {
-    on_path("go").map_or_else(|| Ok(conda("go", "1.26")?.join("bin/go")), Ok)
+/// Finds `program` on `PATH`. It is part of `tool`, which the tests need in a newer version than Debian's.
+///
+/// # Errors
+/// When the program is missing.
+pub fn required(program: &str, tool: &str) -> Result<PathBuf> {
+    on_path(program)
+        .ok_or_else(|| Error::other(format!("`{program}` is not on `PATH`: install {tool}")))
 }
 
 /// Finds a program on `PATH`.

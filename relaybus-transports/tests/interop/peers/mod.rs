@@ -34,11 +34,7 @@ impl Peer {
 }
 
 fn python() -> Command {
-    let has_pip = |python: &PathBuf| run(Command::new(python).args(["-c", "import pip"])).is_ok();
-    let python = programs::ensure("python3-pip", OTHERWISE, || {
-        tools::on_path("python3").filter(has_pip)
-    })
-    .unwrap();
+    let python: PathBuf = tools::required("python3", "Python 3.15").unwrap();
     let files = [
         ("requirements.txt", include_str!("requirements.txt")),
         ("peer.py", include_str!("peer.py")),
@@ -70,11 +66,11 @@ fn javascript() -> Command {
         ("peer.mjs", include_str!("peer.mjs")),
     ];
     let folder = installed("javascript", &files, |folder| {
-        run(program("npm", "npm")
+        run(Command::new(tools::required("npm", "Node.js 26")?)
             .args(["ci", "--ignore-scripts", "--no-audit", "--prefix"])
             .arg(folder))
     });
-    let mut command = program("nodejs", "node");
+    let mut command = Command::new(tools::required("node", "Node.js 26").unwrap());
     command.arg(folder.join("peer.mjs"));
     command
 }
@@ -98,19 +94,16 @@ fn installed(
 
 /// The distribution's kcat, for this topic.
 pub(crate) fn kcat(place: &Place, arguments: &[&str]) -> Command {
-    let mut command = program("kcat", "kcat");
+    let kcat = programs::ensure("kcat", "leave out the test `interop`", || {
+        tools::on_path("kcat")
+    });
+    let mut command = Command::new(kcat.unwrap());
     // Cargo puts its own build of librdkafka on this path, but kcat must load the system's.
     command.env_remove("LD_LIBRARY_PATH");
     command
         .args(["-b", &place.address, "-t", &place.name, "-m", "60"])
         .args(arguments);
     command
-}
-
-const OTHERWISE: &str = "leave out the test `interop`";
-
-fn program(package: &str, name: &str) -> Command {
-    Command::new(programs::ensure(package, OTHERWISE, || tools::on_path(name)).unwrap())
 }
 
 pub(crate) async fn output(command: Command, input: &str) -> String {

@@ -5,7 +5,7 @@ use std::process::Command;
 
 use relaybus::codec::{PlainJson, fixed};
 use relaybus::event::{Headers, OrderingKey};
-use relaybus_servers::{programs, run, tools};
+use relaybus_servers::{run, tools};
 use relaybus_testing::transport_suite::kit::send_all;
 use serde_json::{Value, json};
 
@@ -14,9 +14,7 @@ use crate::kit::{Hang, ONE_NODE, numbered};
 const VERSION: &str = "2.17.0";
 
 fn python() -> Command {
-    let has_pip = |python: &PathBuf| run(Command::new(python).args(["-c", "import pip"])).is_ok();
-    let find = || tools::on_path("python3").filter(has_pip);
-    let python = programs::ensure("python3-pip", "leave out the test `gate::peer`", find).unwrap();
+    let python: PathBuf = tools::required("python3", "Python 3.15").unwrap();
     let library = tools::once(&format!("nats-py-{VERSION}"), |folder| {
         run(Command::new(&python)
             .args("-m pip install --no-deps --only-binary=:all: --target".split(' '))

@@ -13,7 +13,7 @@ use crate::process::Process;
 use crate::tools;
 
 /// The collector's version, as in `go.mod`.
-const VERSION: &str = "0.165";
+const VERSION: &str = "0.166";
 
 /// A running collector.
 #[derive(Debug)]
@@ -69,7 +69,7 @@ fn settings(address: &str) -> String {
 
 fn build(program: &str) -> Result<PathBuf> {
     let tool = tools::once(&format!("collector-{program}-{VERSION}"), |tool| {
-        let go = tools::go()?;
+        let go = tools::required("go", "Go 1.27")?;
         fs::create_dir(tool)?;
         run(Command::new(go)
             .args(["build", "-C"]).arg(Path::new(env!("CARGO_MANIFEST_DIR")).join("src/collector"))

@@ -2,7 +2,7 @@
 //! created on first use.
 
 use std::fs;
-use std::io::{Error, Result};
+use std::io::Result;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
@@ -284,9 +284,9 @@ fn security(certificates: &Certificates, folder: &Path) -> Result<String> {
 /// A command that runs this class of Kafka, with settings that make Java start fast.
 ///
 /// # Errors
-/// When Java or Kafka cannot be installed.
+/// When Java is missing, or Kafka cannot be installed.
 pub fn java(class: &str) -> Result<Command> {
-    let mut java = Command::new(program("default-jre-headless", "java")?);
+    let mut java = Command::new(tools::required("java", "Java 25")?);
     java.args([
         "-Xmx512m",
         "-XX:+UseSerialGC",
@@ -313,20 +313,14 @@ fn install() -> Result<PathBuf> {
         let (pom, repository) = (tool.join("pom.xml"), tool.join("repository"));
         fs::create_dir(tool)?;
         fs::write(&pom, include_str!("pom.xml"))?;
-        run(Command::new(program("maven", "mvn")?)
+        run(Command::new(tools::required("mvn", "Maven 3.10")?)
             .args(["--batch-mode", "--quiet", "--strict-checksums", "--file"])
             .arg(pom)
             .arg(format!("-Dkafka.version={VERSION}"))
             .arg(format!("-Dmaven.repo.local={}", repository.display()))
             .arg(format!("-DoutputDirectory={}", tool.join("libs").display()))
             .arg("-DincludeScope=runtime")
-            .arg("org.apache.maven.plugins:maven-dependency-plugin:3.8.1:copy-dependencies"))?;
+            .args(["enforcer:enforce", "dependency:copy-dependencies"]))?;
         fs::remove_dir_all(repository)
     })
-}
-
-fn program(package: &str, name: &str) -> Result<PathBuf> {
-    let otherwise = "run the tests of Kafka elsewhere (`RELAYBUS_TEST_KAFKA_BROKERS` names a broker for most of them)";
-    programs::ensure(package, otherwise, || tools::on_path(name))
-        .map_err(|error| Error::other(error.to_string()))
 }

@@ -222,7 +222,7 @@ fn patiently(attempt: impl FnMut() -> Result<String>) -> Result<String> {
 
 fn build(version: Version) -> Result<PathBuf> {
     let (folder, number) = match version {
-        Version::Current => ("current", "2.15.3"),
+        Version::Current => ("current", "2.15.4"),
         Version::Oldest => ("oldest", "2.10.29"),
     };
     let tool = tools::once(&format!("nats-server-{number}"), |tool| {
@@ -231,7 +231,7 @@ fn build(version: Version) -> Result<PathBuf> {
             .join(folder);
         fs::create_dir(tool)?;
         // The build is optimised, because the benchmarks use it too.
-        run(Command::new(tools::go()?)
+        run(Command::new(tools::required("go", "Go 1.27")?)
             .args(["build", "-C"])
             .arg(module)
             .env("GOGC", "400")
