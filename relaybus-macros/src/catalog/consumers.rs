@@ -68,7 +68,11 @@ pub(crate) fn expand(
         }
     });
     let block = &model.block;
-    quote!(#block #added)
+    quote! {
+        #[allow(clippy::unused_async_trait_impl, reason = "a consumer must be async")]
+        #block
+        #added
+    }
 }
 
 fn parse(arguments: TokenStream, item: TokenStream, diag: &mut Diagnostics) -> Option<Model> {

@@ -70,6 +70,11 @@ pub(crate) fn allowance() -> Attribute {
     parse_quote!(#[allow(clippy::unused_async, reason = "a consumer must be async")])
 }
 
+/// Allows `clippy::empty_enums` on a generated marker type, which unlike a struct leaves its name free for a function.
+pub(crate) fn marker_allowance() -> Attribute {
+    parse_quote!(#[allow(clippy::empty_enums, reason = "a marker type")])
+}
+
 /// Names the type that represents the function in `handlers![..]`. The span points at the user's code, but lints treat
 /// it as generated code.
 fn companion(model: &Model) -> Ident {
@@ -84,9 +89,11 @@ fn companion(model: &Model) -> Ident {
 
 fn declaration(model: &Model, companion: &Ident) -> TokenStream {
     let (cfgs, visibility) = (model.function.cfgs(), &model.function.visibility);
+    let allowance: Attribute = marker_allowance();
     quote! {
         #(#cfgs)*
         #[doc(hidden)]
+        #allowance
         #visibility enum #companion {}
     }
 }
@@ -130,8 +137,10 @@ pub(crate) fn implementation(handler: &HandlerType<'_>) -> TokenStream {
     let entry = entry(function);
     let check = quote_spanned!(name.span()=> const _: () = __relaybus::check::<#name>(););
     let cfgs = function.cfgs();
+    let allowance: Attribute = marker_allowance();
     quote! {
         #(#cfgs)*
+        #allowance
         enum #name {}
         #(#cfgs)*
         #[automatically_derived]

@@ -5,7 +5,9 @@ use quote::{ToTokens, quote};
 use syn::ItemImpl;
 
 use super::parse::{Method, Model};
-use crate::consumer::generate::{HandlerType, entry, handles, implementation, list};
+use crate::consumer::generate::{
+    HandlerType, entry, handles, implementation, list, marker_allowance,
+};
 use crate::krate;
 
 /// ```text
@@ -54,9 +56,11 @@ pub(crate) fn owner(block: &ItemImpl, companion: Option<&Ident>) -> (TokenStream
         .filter(|attr| attr.path().is_ident("cfg"));
     let mut companion = companion.clone();
     companion.set_span(Span::call_site().located_at(companion.span()));
+    let allowance: syn::Attribute = marker_allowance();
     let declared = quote! {
         #(#cfgs)*
         #[doc(hidden)]
+        #allowance
         pub(crate) enum #companion {}
     };
     (declared, companion.into_token_stream())

@@ -6,6 +6,7 @@ use syn::ext::IdentExt;
 use syn::{Path, TypePath};
 
 use super::parse::{Model, Part};
+use crate::consumer::generate::marker_allowance;
 use crate::krate;
 use crate::listed::Listed;
 
@@ -32,6 +33,7 @@ pub(crate) fn module(model: &Model) -> TokenStream {
     let (aliases, handles) = handles(&model.handlers);
     let (consumes, produces) = (parts(&model.consumes), parts(&model.produces));
     let checks: TokenStream = checks(model, &shown);
+    let allowance: syn::Attribute = marker_allowance();
     let items = quote! {
         const __RELAYBUS_CONSUMES: &[__relaybus::ContractPart] = &[#consumes];
         const __RELAYBUS_HANDLERS: &[&[__relaybus::Entry]] = &[
@@ -43,6 +45,7 @@ pub(crate) fn module(model: &Model) -> TokenStream {
             __relaybus::TypeTable::consumed(__RELAYBUS_CONSUMES);
         #checks
         #aliases
+        #allowance
         pub enum __RelaybusHandles {}
         #[automatically_derived]
         impl<__F: __relaybus::Family> __relaybus::LentBy<__F> for __RelaybusHandles
@@ -95,8 +98,10 @@ fn companion(name: &Ident) -> Ident {
 fn declaration(model: &Model, companion: &Ident) -> TokenStream {
     let visibility = &model.visibility;
     let about = "A module with a contract.";
+    let allowance: syn::Attribute = marker_allowance();
     quote! {
         #[doc = #about]
+        #allowance
         #visibility enum #companion {}
     }
 }

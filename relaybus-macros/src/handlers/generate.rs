@@ -5,6 +5,7 @@ use quote::{quote, quote_spanned};
 use syn::{PathArguments, TypePath};
 
 use super::parse::Model;
+use crate::consumer::generate::marker_allowance;
 
 /// ```text
 /// { let mut list = HandlerList::new(); list.add::<(Shipping)>(); list.add::<(Archive<u8>)>(); list }
@@ -62,9 +63,11 @@ fn function(handler: &TypePath) -> Option<&Ident> {
 fn add_function(list: &Ident, handler: &TypePath, name: &Ident, at: Span) -> TokenStream {
     let mut name = name.clone();
     name.set_span(at);
+    let allowance: syn::Attribute = marker_allowance();
     quote_spanned! {at=> {
         mod __relaybus_unless {
             mod written {
+                #allowance
                 pub enum #name {}
             }
             pub use self::written::#name as __relaybus_handler;

@@ -48,12 +48,11 @@ pub(crate) fn model<'m>(model: &'m Model, diag: &mut Diagnostics) -> Option<Hand
         reruns(signature, diag);
     }
     let (argument, ty) = handle?;
-    Some(Handle {
+    (diag.count() == before).then_some(Handle {
         argument,
         ty,
         output: output?,
     })
-    .filter(|_| diag.count() == before)
 }
 
 fn handle<'s>(signature: &'s Signature, diag: &mut Diagnostics) -> Option<(&'s PatType, &'s Type)> {

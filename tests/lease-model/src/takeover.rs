@@ -7,7 +7,7 @@ use crate::config::{Config, bits};
 use crate::database::free_lanes;
 use crate::invariants::{CHARGED_AFTER, CHARGED_FOLLOWER, CHARGED_TWICE, NOT_CHARGED, NOT_FENCED};
 use crate::mutant::Mutant;
-use crate::state::{D, H, Lanes, Lock, Owner, Ran, Session, State, Tx};
+use crate::state::{H, Lanes, Lock, Owner, Ran, Session, State, Tx};
 
 /// Whether a takeover considers this session's lease expired.
 pub(crate) fn is_over(config: &Config, row: &Session) -> bool {
@@ -165,8 +165,7 @@ fn check(
             state.innocent |= 1 << place;
         }
     }
-    for place in 0..D {
-        let delivery = &state.deliveries[place];
+    for (place, delivery) in state.deliveries.iter().enumerate() {
         if delivery.holder != victim || delivery.ran != Ran::Started {
             continue;
         }

@@ -5,7 +5,7 @@ use crate::config::{Config, bits};
 use crate::database::{commit, complete_in};
 use crate::invariants::check_start;
 use crate::mutant::Mutant;
-use crate::state::{D, Hold, Out, Ran, Row, State, Tx, Worker};
+use crate::state::{Hold, Out, Ran, Row, State, Tx, Worker};
 use crate::statement::Stmt;
 use crate::step::Effect;
 
@@ -213,9 +213,9 @@ pub(crate) fn inspect(config: &Config, state: &mut State, worker: usize, place: 
 pub(crate) fn lapse(state: &mut State, worker: usize) {
     let me = &mut state.workers[worker];
     me.valid = false;
-    for place in 0..D {
-        if me.held[place] == Hold::Running {
-            me.held[place] = Hold::Zombie;
+    for hold in &mut me.held {
+        if *hold == Hold::Running {
+            *hold = Hold::Zombie;
         }
     }
 }

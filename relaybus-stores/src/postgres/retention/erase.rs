@@ -134,7 +134,7 @@ impl Retention {
             if let Some(id) = decode_id(id) {
                 page.items
                     .extend((!is_erased).then(|| EventId::stored(id.clone())));
-                page.next = Some(id).filter(|_| rows.len() == PAGE);
+                page.next = (rows.len() == PAGE).then_some(id);
             }
         }
         Ok(page)

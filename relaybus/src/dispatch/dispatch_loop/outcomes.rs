@@ -132,7 +132,7 @@ impl DispatchLoop {
         match judgement.trouble {
             Some(Trouble::RateLimited(limit)) => {
                 self.slots.board.rate_limits.lock().add(&limit);
-                rate_limit = Some(limit).filter(|_| self.stores_rate_limits);
+                rate_limit = self.stores_rate_limits.then_some(limit);
             }
             Some(Trouble::LeaseLost) => reports::lost(&self.engine.observers, claimed.info()),
             Some(Trouble::NoTransaction(error)) => self.no_transaction(&claimed, error),

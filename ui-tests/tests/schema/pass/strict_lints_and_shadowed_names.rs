@@ -45,5 +45,5 @@ fn schemas_work_under_strict_lints_and_shadowed_names() {
     assert_eq!(snapshots[0].events, snapshots[1].events);
     assert_eq!(snapshots[0].events["order.placed.v1"].key.as_deref(), Some("order_id"));
     let variants = (catalogs::EventSchema::OrderPlaced, renamed::Orders::OrderPlaced);
-    assert!(size_of_val(&variants) == 0);
+    assert_eq!(size_of_val(&variants), 0);
 }
