@@ -11,18 +11,17 @@
 //!
 //! | Store | Debug | `opt-level=3` |
 //! | --- | --: | --: |
-//! | SQLite | 29,000 | 109,000 |
-//! | PostgreSQL | 28,000 | 169,000 |
-//! | PostgreSQL with a deadpool-postgres pool | 28,000 | 174,000 |
-//! | MongoDB | 29,000 | 71,000 |
-//! | In memory | 43,000 | 88,000 |
+//! | SQLite | 29,000 | 102,000 |
+//! | PostgreSQL | 28,000 | 154,000 |
+//! | PostgreSQL with a deadpool-postgres pool | 28,000 | 159,000 |
+//! | MongoDB | 29,000 | 67,000 |
+//! | In memory | 42,000 | 83,000 |
 //!
-//! Each further event, with its handler and transaction, adds 5,100 lines to a debug build. The methods of
+//! Each further event, with its handler and transaction, adds 4,900 lines to a debug build. The methods of
 //! `bus.admin()` are compiled in the crate that calls them, so that other services do not pay for them.
 //!
-//! `cargo xtask new-user` prints these figures, here for Rust 1.95 on x86-64 Linux. It counts instructions before any
+//! `cargo xtask new-user` prints these figures, here for Rust 1.100 on x86-64 Linux. It counts instructions before any
 //! LLVM pass. For both columns, it compiles the service against debug builds of the libraries with all features.
-//! Against release builds, the optimized service has 114,000 lines on SQLite and 73,000 on MongoDB.
 
 use std::pin::Pin;
 use std::task::{Context, Poll};

@@ -2,6 +2,7 @@
 //!
 //! `rustc` compiles only the service, against the libraries of the full suite, and runs no LLVM pass.
 
+use std::collections::BTreeSet;
 use std::error::Error;
 use std::fs;
 use std::path::Path;
@@ -84,7 +85,14 @@ fn build_libraries() -> Result<Vec<String>, Box<dyn Error>> {
         .lines()
         .filter_map(|line| serde_json::from_str(line).ok())
         .collect();
-    let mut arguments = Vec::new();
+    let folders: BTreeSet<&Path> = messages
+        .iter()
+        .filter_map(|message| Path::new(message["filenames"][0].as_str()?).parent())
+        .collect();
+    let mut arguments: Vec<String> = folders
+        .iter()
+        .map(|folder| format!("-Ldependency={}", folder.display()))
+        .collect();
     for name in LIBRARIES {
         // Cargo may build a library several times. Pick the newest version with the most features.
         let file = messages
@@ -98,9 +106,6 @@ fn build_libraries() -> Result<Vec<String>, Box<dyn Error>> {
             })
             .and_then(|message| message["filenames"][0].as_str())
             .ok_or_else(|| format!("Cargo did not build `{name}`"))?;
-        if let ("relaybus", Some(folder)) = (name, Path::new(file).parent()) {
-            arguments.push(format!("-Ldependency={}", folder.display()));
-        }
         arguments.push(format!("--extern={name}={file}"));
     }
     Ok(arguments)

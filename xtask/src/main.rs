@@ -27,6 +27,7 @@ mod suites;
 mod tally;
 mod test_command;
 mod tidy;
+mod tls_service;
 mod workspace;
 
 use std::process::ExitCode;
@@ -47,7 +48,7 @@ usage: cargo xtask <command>
   release --list              prints the parts without running them
   tidy                        checks the conventions that clippy cannot
   fuzz <seconds>              the decoders under libFuzzer
-  new-user                    checks the README's program with the newest dependencies, and the code that a service generates
+  new-user                    checks the README's program and a service with TLS on the newest dependencies, and the code that a service generates
   licences                    licence and origin of every dependency
   packages [--build]          creates and inspects the archives of the published crates
   services up|down|status     the servers that tests talk to: all, or those whose names follow

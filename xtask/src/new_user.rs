@@ -1,19 +1,21 @@
-//! `cargo xtask new-user`: checks the README's program the way a new user builds it, and the amount of code that a
-//! service generates.
+//! `cargo xtask new-user`: checks the README's program and a service with TLS the way a new user builds them, and the
+//! amount of code that a service generates.
 //!
-//! The project lives outside the workspace and has no lock file, so Cargo resolves the newest
+//! Each project lives outside the workspace and has no lock file, so Cargo resolves the newest
 //! version of every dependency. Warnings are errors, because a dependency's macros can cause
 //! warnings in a user's crate that our own lock file hides.
 
 use std::error::Error;
 use std::fs;
-use std::path::Path;
+use std::path::{Path, PathBuf};
+use std::process::Command;
 
 use relaybus_servers::Folder;
 
-use crate::{Outcome, child, generated_code, workspace};
+use crate::test_command::finished;
+use crate::{Outcome, child, generated_code, tls_service, workspace};
 
-/// The start of the manifest. The README supplies the dependencies.
+/// The start of the manifest, which the dependencies follow.
 const PACKAGE: &str = r#"[package]
 name = "new-user"
 version = "0.1.0"
@@ -29,35 +31,60 @@ debug = false
 
 "#;
 
-/// Runs both checks.
+/// Runs all three checks.
 pub(crate) fn run() -> Outcome {
     Ok(format!(
-        "{}, and {}",
+        "{}, {}, and {}",
         generated_code::check()?,
-        check_readme()?
+        check_readme()?,
+        tls_service::check()?
     ))
+}
+
+/// A package outside the workspace, which is deleted on drop.
+pub(crate) struct Project(Folder);
+
+impl Project {
+    /// Creates the package, and points its relaybus dependencies at this checkout.
+    pub(crate) fn new(dependencies: &str, program: &str) -> Result<Self, Box<dyn Error>> {
+        let folder: Folder = Folder::new("new-user")?;
+        let dependencies: String = use_checkout(dependencies, workspace::root())?;
+        let manifest: String = format!("{PACKAGE}{dependencies}");
+        fs::write(folder.path().join("Cargo.toml"), manifest)?;
+        fs::create_dir(folder.path().join("src"))?;
+        fs::write(folder.path().join("src/main.rs"), program)?;
+        Ok(Self(folder))
+    }
+
+    /// Returns the path of the executable, which outlives the project.
+    pub(crate) fn build(&self) -> Result<PathBuf, Box<dyn Error>> {
+        finished(&mut self.cargo("build"))?;
+        Ok(target().join("debug/new-user"))
+    }
+
+    fn cargo(&self, verb: &str) -> Command {
+        let mut command: Command = workspace::cargo();
+        command.args([verb, "--manifest-path"]);
+        command.arg(self.0.path().join("Cargo.toml"));
+        command.env("CARGO_TARGET_DIR", target());
+        command.env("CFLAGS", "-O0 -g0");
+        command
+    }
+}
+
+/// The compiled dependencies are worth keeping.
+fn target() -> PathBuf {
+    workspace::target().join("checks")
 }
 
 /// Runs `cargo check` on the README's Rust blocks as one program, with its TOML block as dependencies.
 fn check_readme() -> Outcome {
     let readme = fs::read_to_string(workspace::root().join("README.md"))?;
-    let project = Folder::new("new-user")?;
-    let manifest = project.path().join("Cargo.toml");
-    let dependencies = use_checkout(&joined_blocks(&readme, "toml")?, workspace::root())?;
-    fs::write(&manifest, format!("{PACKAGE}{dependencies}"))?;
-    fs::create_dir(project.path().join("src"))?;
-    fs::write(
-        project.path().join("src/main.rs"),
-        joined_blocks(&readme, "rust")?,
+    let project: Project = Project::new(
+        &joined_blocks(&readme, "toml")?,
+        &joined_blocks(&readme, "rust")?,
     )?;
-
-    let mut command = workspace::cargo();
-    command.args(["check", "--manifest-path"]).arg(&manifest);
-    if std::env::var_os("CARGO_TARGET_DIR").is_none() {
-        // The project is deleted afterwards, but the compiled dependencies are worth keeping.
-        command.env("CARGO_TARGET_DIR", workspace::target().join("checks"));
-    }
-    if !child::run(&mut command)?.status.success() {
+    if !child::run(&mut project.cargo("check"))?.status.success() {
         return Err(
             "the README's program does not compile without warnings against the newest dependencies"
                 .into(),

@@ -41,7 +41,7 @@ const PARTS: &[Part] = &[
     },
     Part {
         name: "new-user",
-        checks: "The README's program with the newest dependencies, and the code that a service generates",
+        checks: "The README's program and a service with TLS on the newest dependencies, and the code that a service generates",
         tests: &[],
         run: |_, _| new_user::run(),
     },
@@ -53,7 +53,7 @@ const PARTS: &[Part] = &[
     },
     Part {
         name: "platforms",
-        checks: "macOS, Windows and the MSRV, as far as Linux can check them",
+        checks: "macOS and Windows, as far as Linux can check them",
         tests: &[],
         run: |_, tally| platforms::run(tally),
     },
