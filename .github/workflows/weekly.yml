@@ -62,10 +62,6 @@ jobs:
       - uses: actions/setup-python@v6
         with:
           python-version-file: .python-version
-      - uses: stCarolas/setup-maven@v5
-        with:
-          maven-version: 3.10.3
-      - uses: actions/setup-python@v6
       - uses: mamba-org/setup-micromamba@v2
         with:
           micromamba-binary-path: /usr/local/bin/micromamba
