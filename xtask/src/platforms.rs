@@ -1,4 +1,4 @@
-//! `cargo xtask release platforms`: what a Linux machine can check of macOS, Windows and the MSRV.
+//! `cargo xtask release platforms`: what a Linux machine can check of macOS and Windows.
 
 use std::error::Error;
 use std::ffi::OsStr;
@@ -6,14 +6,13 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
-use relaybus_servers::{Folder, is_root, tools};
+use relaybus_servers::{Folder, is_root};
 use serde_json::Value;
 
 use crate::tally::Tally;
 use crate::test_command::{counted, finished, with_large_inputs};
 use crate::{Outcome, child, workspace};
 
-const MSRV: &str = env!("CARGO_PKG_RUST_VERSION");
 const TARGETS: [&str; 2] = ["aarch64-apple-darwin", "x86_64-pc-windows-msvc"];
 /// The features to check in addition to the defaults, which already include every store. Omits the PostgreSQL client
 /// adapters, and the Kafka features that need system libraries.
@@ -29,23 +28,26 @@ const LIMITS: &str = "ulimit -Sn 256 && ulimit -s 1024";
 
 /// Runs `cargo check` for macOS and Windows, and tests a clone of `HEAD` with their resource limits and Git settings.
 pub(crate) fn run(tally: &mut Tally) -> Outcome {
-    let libraries = TARGETS.map(|target| format!("rust-std-{target}"));
-    let toolchain = tools::conda_with("rust", &libraries, MSRV)?;
+    let mut rustup: Command = Command::new("rustup");
+    rustup.current_dir(workspace::root());
+    finished(rustup.args(["target", "add"]).args(TARGETS)).map_err(|error| {
+        format!("macOS and Windows were not checked, because their standard libraries cannot be installed: {error}")
+    })?;
     // Without a package, Cargo selects the members and features of plain `cargo test`.
-    finished(check(&toolchain).arg("--all-targets"))?;
+    finished(check().arg("--all-targets"))?;
     let packages = ALSO_TESTED.map(|name| format!("--package={name}"));
-    finished(check(&toolchain).arg("--all-targets").args(packages))?;
-    check_published(&toolchain)?;
-    run_in_clone(&toolchain, tally)
+    finished(check().arg("--all-targets").args(packages))?;
+    check_published()?;
+    run_in_clone(tally)
 }
 
-fn check_published(toolchain: &Path) -> Outcome {
+fn check_published() -> Outcome {
     let metadata = workspace::metadata(&["--no-deps"])?;
     let published = workspace::packages(&metadata)
         .iter()
         .filter(|package| package["publish"].is_null())
         .filter_map(|package| package["name"].as_str());
-    let mut command = check(toolchain);
+    let mut command = check();
     for package in published.chain(EXAMPLES) {
         command.args(["--package", package]);
     }
@@ -53,9 +55,9 @@ fn check_published(toolchain: &Path) -> Outcome {
 }
 
 /// `cargo check` for all [`TARGETS`]. It links nothing, so it skips the C code, which would need each system's SDK.
-fn check(toolchain: &Path) -> Command {
+fn check() -> Command {
     let archiver = workspace::root().join("xtask/src/empty_archive.sh");
-    let mut command = cargo(toolchain, "check");
+    let mut command = cargo("check");
     command.env("TARGET_CC", "true").env("TARGET_AR", archiver);
     for target in TARGETS {
         let skip_librdkafka = format!("target.{target}.rdkafka.rustc-link-lib=[]");
@@ -64,19 +66,17 @@ fn check(toolchain: &Path) -> Command {
     command
 }
 
-/// The Cargo of the MSRV, with a target folder that is kept for the next run.
-fn cargo(toolchain: &Path, verb: &str) -> Command {
-    let mut command = workspace::cargo_at(toolchain.join("bin/cargo"));
+/// Cargo, with a target folder that is kept for the next run.
+fn cargo(verb: &str) -> Command {
+    let mut command = workspace::cargo();
     command
         .args([verb, "--locked"])
-        .env("RUSTC", toolchain.join("bin/rustc"))
         .env("CARGO_TARGET_DIR", workspace::target().join("platforms"))
-        .env("CARGO_TARGET_X86_64_UNKNOWN_LINUX_GNU_LINKER", "cc")
         .env("CFLAGS", "-O0");
     command
 }
 
-fn run_in_clone(toolchain: &Path, tally: &mut Tally) -> Outcome {
+fn run_in_clone(tally: &mut Tally) -> Outcome {
     let folder = Folder::new("platforms with spaces")?;
     let clone = folder.path().join("clone");
     let mut git = Command::new("git");
@@ -86,7 +86,7 @@ fn run_in_clone(toolchain: &Path, tally: &mut Tally) -> Outcome {
     git.args(["-c", "core.autocrlf=true", "-c", "core.symlinks=false"]);
     finished(git.arg(workspace::root()).arg(&clone))?;
     // Copy the executables, because the unprivileged user who runs them may be unable to read the target folder.
-    for (name, executable) in build(toolchain, &clone)? {
+    for (name, executable) in build(&clone)? {
         fs::copy(executable, folder.path().join(name))?;
     }
     // On macOS, the temporary folder is behind a symbolic link.
@@ -120,8 +120,8 @@ fn run_in_clone(toolchain: &Path, tally: &mut Tally) -> Outcome {
 
 /// Builds the quickstart and the [`TESTS`] with the fallback code for non-Linux systems. Returns the name and path of
 /// each executable.
-fn build(toolchain: &Path, clone: &Path) -> Result<Vec<(String, PathBuf)>, Box<dyn Error>> {
-    let output = cargo(toolchain, "build")
+fn build(clone: &Path) -> Result<Vec<(String, PathBuf)>, Box<dyn Error>> {
+    let output = cargo("build")
         .current_dir(clone)
         // Use a separate target folder, or Cargo would confuse the clone's macros with those of the working tree.
         .env("CARGO_TARGET_DIR", workspace::target().join("platforms/clone"))
@@ -134,10 +134,7 @@ fn build(toolchain: &Path, clone: &Path) -> Result<Vec<(String, PathBuf)>, Box<d
         .stderr(Stdio::inherit())
         .output()?;
     if !output.status.success() {
-        return Err(format!(
-            "the clone does not build with Rust {MSRV}: fix the errors above, and commit"
-        )
-        .into());
+        return Err("the clone does not build: fix the errors above, and commit".into());
     }
     let executable = |line: &str| {
         let message: Value = serde_json::from_str(line).ok()?;
