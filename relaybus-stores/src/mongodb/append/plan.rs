@@ -196,7 +196,7 @@ impl<'b> Planned<'b> {
             is_new: false,
             is_erased: row.is_erased(),
             position: row.position,
-            key: row.key,
+            key: row.key.filter(|_| row.unordered_key.is_none()),
             unordered_key: row.unordered_key,
             event_type: EventType::stored(row.event_type),
             bytes: row.bytes,

@@ -8,7 +8,7 @@
 //! | Field | Belongs to | Meaning |
 //! | --- | --- | --- |
 //! | `n`, `t` | both | the position (a number that orders events as they were stored); the event type |
-//! | `k` or `ko` | both | the ordering key; `ko` until a delayed delivery has joined its key |
+//! | `k`, `ko` | both | the ordering key; a delayed event has `ko`, and its delivery gains `k` when it joins the key |
 //! | `b` | both | the size of payload and headers in bytes, only for a large event |
 //! | `at`, `oc`, `s`, `co`, `ca` | event | time stored, time occurred, source, correlation id, causation id |
 //! | `da` | event | the due time, if the event was published with a delay |

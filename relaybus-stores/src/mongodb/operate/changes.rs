@@ -5,6 +5,7 @@
 //! conflict.
 
 use std::collections::HashMap;
+use std::time::Duration;
 
 use mongodb::bson::{Bson, Document, RawDocumentBuf, doc};
 use relaybus::event::{EventId, Headers};
@@ -98,12 +99,16 @@ impl Operator {
             .by_ids(self.db.connections.outbox().name(), ids, fields)
             .await?
         {
-            let row = Row::read(&found).map_err(malformed)?;
+            let mut row = Row::read(&found).map_err(malformed)?;
             let accepts: bool = !row.is_erased() && !row.handlers.contains(handler);
             let Some(event) = row.event_id.filter(|_| accepts) else {
                 continue;
             };
-            let due_at = row.delayed_until.unwrap_or(now);
+            // The join of the first delivery has given the event a key and a later position. A new delivery joins on its own,
+            // and a microsecond keeps it ahead of the events with the same due time that have not moved yet.
+            let has_moved: bool = row.unordered_key.is_some() && row.key.take().is_some();
+            let lead = Duration::from_micros(has_moved.into());
+            let due_at = row.delayed_until.map_or(now, |at| at.before(lead));
             let bucket = i32::from(bucket_of(lane(
                 &event,
                 row.key.as_ref().or(row.unordered_key.as_ref()),
@@ -115,6 +120,9 @@ impl Operator {
             let mut shared = Document::try_from(found).map_err(malformed)?;
             shared.remove("hs");
             shared.remove("da");
+            if has_moved {
+                shared.remove("k");
+            }
             if let (Some(Bson::String(headers)), None) = (shared.remove("hd"), &row.key) {
                 let (queue, tenant) = queue_fields(&Headers::stored(headers));
                 if let Some(queue) = queue {

@@ -305,7 +305,7 @@ fn verdict_update(
             let bucket = i32::from(bucket_of(lane_of(key.as_str())));
             return doc! {
                 "$set": { "k": key.as_str(), "n": next_position(), "d": now.as_micros(), "l": bucket },
-                "$unset": { "ko": 1, "u": 1, "y": 1, "q": 1, "tn": 1 },
+                "$unset": { "u": 1, "y": 1, "q": 1, "tn": 1 },
             };
         }
     };
