@@ -26,7 +26,8 @@ async fn documented_order(row: &Row, database: fn() -> TestDatabase) {
 }
 
 /// Upgrades the processes in `order`, without admin actions. The process at index `undone` is also rolled back and
-/// upgraded again. Checks that the fixes that `bus.admin()` suggests then recover every event.
+/// upgraded again. Checks that the manual's remedies then recover every event: the fixes that `bus.admin()` suggests,
+/// and a backfill of each reader that its publisher preceded.
 async fn other_order(row: &Row, order: [Part; 4], undone: usize) {
     let mut services = Services::start(row, TestDatabase::memory, false).await;
     let mut steps = order.map(|part| (part, Version::New)).to_vec();
@@ -36,6 +37,12 @@ async fn other_order(row: &Row, order: [Part; 4], undone: usize) {
     for (part, version) in steps {
         services.traffic().await;
         services.roll(part, version).await;
+    }
+    let late = order
+        .into_iter()
+        .skip_while(|part| *part != Part::Publisher);
+    for reader in late.filter(|_| !row.may_repeat) {
+        services.backfill(reader).await;
     }
     services.drain(row.duties).await;
     services.stop().await;

@@ -16,7 +16,7 @@ use Step::{Act, Drain, Replace, Roll};
 
 type Builder = RelayBusBuilder<AnyStore>;
 
-const LEDGER: &str = "ledger";
+pub(super) const LEDGER: &str = "ledger";
 const MAIL: &str = "ledger.mail";
 const RENAMED: &str = "shop.ledger";
 

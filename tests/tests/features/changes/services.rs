@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use relaybus::admin::{Action, Actor, NeedKind};
+use relaybus::admin::{Action, Actor, HandlerId, NeedKind};
 use relaybus::clock::{Timestamp, VirtualClock};
 use relaybus::retry::RetryOverrides;
 use relaybus::store::{DeliveryQuery, DeliveryStatus};
@@ -16,7 +16,7 @@ use relaybus_tests::database::TestDatabase;
 use relaybus_tests::deployment::start;
 use serde::{Deserialize, Serialize};
 
-use super::rows::{Placed, Row};
+use super::rows::{LEDGER, Placed, Row};
 
 /// The timestamp of the upgraded publisher's events. The old publisher's events have earlier timestamps.
 pub(super) const CUT_OVER: Timestamp = Timestamp::from_micros(1_000_000);
@@ -232,6 +232,18 @@ impl<'r> Services<'r> {
         for bus in self.services() {
             self.act(bus, action.clone()).await;
         }
+    }
+
+    /// Backfills the sending service's worker or route. `status` does not report an event that the other one has had.
+    pub(super) async fn backfill(&self, reader: Part) {
+        let handler: &str = match reader {
+            Part::Worker => LEDGER,
+            Part::Route => "relaybus.transport:broker:orders",
+            Part::Publisher | Part::Receiver => return,
+        };
+        let (handler, since) = (HandlerId::new(handler).unwrap(), None);
+        let backfill = Action::Backfill { handler, since };
+        self.act(self.services()[0], backfill).await;
     }
 
     /// Performs an admin action, and retries while a running backfill causes its rejection.

@@ -153,7 +153,7 @@ pub(crate) async fn a_new_handler_of_a_served_type_does_not_ask_if_nothing_waits
     run(database, [Handled::default().handler("audit")]).await;
     publish(&api, batch(0..10)).await;
     let worker: Bus = started(database, [ledger.of_both_types("ledger")]).await;
-    publish(&api, batch([10]).with(closed(11))).await;
+    publish(&worker, batch([10]).with(closed(11))).await;
     finish([worker]).await;
     ledger.assert([10, 11]);
 }
@@ -166,7 +166,7 @@ pub(crate) async fn a_running_handler_leaves_the_old_events_of_a_gained_type_to_
     publish(&publisher(database, 2 * HOUR).await, batch(0..2)).await;
     publish(&api, batch(2..5)).await;
     let worker: Bus = started(database, [ledger.of_both_types("ledger")]).await;
-    publish(&api, batch([5]).with(closed(6))).await;
+    publish(&worker, batch([5]).with(closed(6))).await;
     in_time(worker.until_idle()).await.unwrap();
     ledger.assert(5..7);
     let left: Need = need(&api, NeedKind::Missed).await.unwrap();
