@@ -5,7 +5,7 @@ use std::time::Duration;
 use mongodb::bson::doc;
 use mongodb::{Client, Database};
 use relaybus::clock::{Clock, SystemClock, Timestamp};
-use relaybus::store::{EventStore, StoreTransaction};
+use relaybus::store::StoreTransaction;
 use relaybus::{Event, RelayBus};
 use relaybus_servers::mongodb::Mongodb;
 use relaybus_stores::mongodb::{MongoOptions, MongoStore};

@@ -78,8 +78,9 @@ fn start_setup(desk: &Desk) -> JoinHandle<relaybus::Result<()>> {
 }
 
 async fn await_indexes(desk: &Desk) {
+    let store: PostgresStore = desk.schema.builder().build().unwrap();
     until("every index is built", async || {
-        problems(&desk.store).await.is_empty()
+        problems(&store).await.is_empty()
     })
     .await;
 }
@@ -227,7 +228,6 @@ async fn a_database_dump_does_not_block_startup() {
     assert_eq!(warnings.count("will be retried"), 0);
     end(dump).await;
     await_indexes(&desk).await;
-    assert_eq!(problems(&replacement).await, "");
 }
 
 #[tokio::test]

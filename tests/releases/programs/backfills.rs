@@ -25,15 +25,16 @@ struct Note {
 #[event("filler.added.v1")]
 struct Filler {}
 
-/// Stores the past events, which have no handler.
-pub(crate) async fn publish_notes(store: impl EventStore) -> Result<(), BoxError> {
+/// Stores the past events, which have no handler. The returned bus keeps the store open while others stop.
+pub(crate) async fn publish_notes(store: impl EventStore) -> Result<RelayBus, BoxError> {
     let bus = RelayBus::builder(store).build()?;
+    bus.start().await?;
     for number in 0..NOTES {
         bus.publish_detached(note(number)).await?;
         let fillers: Vec<Filler> = (0..FILLERS).map(|_| Filler {}).collect();
         bus.publish_all_detached(fillers).await?;
     }
-    Ok(())
+    Ok(bus.any())
 }
 
 /// Subscribes a new handler, and abandons its backfill once that has stored a cursor. Without a declared `backfill`, release

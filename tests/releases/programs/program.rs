@@ -107,7 +107,7 @@ async fn run(command: &str, store: impl EventStore + Clone, name: String) -> Res
         "work" => work(store, name).await,
         "publish" => publish(store).await,
         "interrupt-backfills" => {
-            backfills::publish_notes(store.clone()).await?;
+            let _publisher: RelayBus = backfills::publish_notes(store.clone()).await?;
             backfills::interrupt(store.clone(), "adopting", None).await?;
             backfills::interrupt(store, "declared", Some(Backfill::All)).await?;
             // The MongoDB driver can panic if a client is dropped while the runtime shuts down.
