@@ -30,12 +30,12 @@ DELETE FROM {meta} WHERE name IN (SELECT j.value ->> 0 FROM json_each(:rows) j U
 -- everything. A join moves its event to the end, so a scan must not go backwards. `CASE` avoids reading `handlers`, which
 -- is stored behind the payload.
 -- binds: seq limit types since
-WITH w (last) AS MATERIALIZED (SELECT (SELECT seq FROM {events} WHERE seq > :seq ORDER BY seq LIMIT 1 OFFSET :limit - 1))
-SELECT e.seq, e.id, e.type, e.created_at, e.headers, e.seq IS w.last AS is_last,
+WITH page (last) AS MATERIALIZED (SELECT (SELECT seq FROM {events} WHERE seq > :seq ORDER BY seq LIMIT 1 OFFSET :limit - 1))
+SELECT e.seq, e.id, e.type, e.created_at, e.headers, e.seq IS page.last AS is_last,
   (SELECT group_concat(value, char(10)) FROM json_each(e.handlers)) AS handlers,
   CASE WHEN e.created_at < :since THEN 0 WHEN :types IS NULL THEN 1
     WHEN e.type IN (SELECT value FROM json_each(:types)) THEN e.handlers = '[]' ELSE 0 END AS is_selected
-FROM w CROSS JOIN {events} e WHERE e.seq > :seq AND e.seq <= coalesce(w.last, 9223372036854775807) AND (is_selected OR is_last)
+FROM page CROSS JOIN {events} e WHERE e.seq > :seq AND e.seq <= coalesce(page.last, 9223372036854775807) AND (is_selected OR is_last)
 ORDER BY e.seq;
 
 -- name: discard_pending
