@@ -65,6 +65,16 @@ impl<I: Interceptor> Through<I> {
     }
 }
 
+/// Implements the methods that have no hook of their own in [`Interceptor`]. Each one calls the method of the same name
+/// on the inner part `$field`, through [`Interceptor::call`]. Arguments may borrow for `'a`.
+macro_rules! forward {
+    ($part:expr => $field:ident; $(fn $name:ident($($arg:ident: $type:ty),*) -> $output:ty;)+) => {
+        $(fn $name<'a>(&'a self, $($arg: $type),*) -> Answer<'a, $output> {
+            self.call($part, stringify!($name), move |inner| inner.$field.$name($($arg),*))
+        })+
+    };
+}
+
 impl<I: Interceptor> Backend for Through<I> {
     fn name(&self) -> &'static str {
         self.interceptor.name(&*self.inner.backend)
@@ -90,16 +100,11 @@ impl<I: Interceptor> Backend for Through<I> {
         self.inner.backend.fault_in(error)
     }
 
-    fn setup(&self) -> Answer<'_, ()> {
-        self.call(Part::Backend, "setup", move |inner| inner.backend.setup())
-    }
-
-    fn verify(&self) -> Answer<'_, ()> {
-        self.call(Part::Backend, "verify", move |inner| inner.backend.verify())
-    }
-
-    fn close(&self) -> Answer<'_, ()> {
-        self.call(Part::Backend, "close", move |inner| inner.backend.close())
+    forward! {
+        Part::Backend => backend;
+        fn setup() -> ();
+        fn verify() -> ();
+        fn close() -> ();
     }
 
     fn force_close(&self) {
@@ -108,10 +113,10 @@ impl<I: Interceptor> Backend for Through<I> {
 }
 
 impl<I: Interceptor> Outbox for Through<I> {
-    fn append_alone<'a>(&'a self, batch: &'a AppendBatch) -> Answer<'a, Appended> {
-        self.call(Part::Outbox, "append_alone", move |inner| {
-            inner.outbox.append_alone(batch)
-        })
+    forward! {
+        Part::Outbox => outbox;
+        fn append_alone(batch: &'a AppendBatch) -> Appended;
+        fn inspect(lease: &'a Lease) -> LeaseState;
     }
 
     fn open_session<'a>(
@@ -125,12 +130,6 @@ impl<I: Interceptor> Outbox for Through<I> {
                 .await?;
             let interceptor = Arc::clone(&self.interceptor);
             Ok(Box::new(InterceptedSession { inner, interceptor }) as Box<dyn StoreSession>)
-        })
-    }
-
-    fn inspect<'a>(&'a self, lease: &'a Lease) -> Answer<'a, LeaseState> {
-        self.call(Part::Outbox, "inspect", move |inner| {
-            inner.outbox.inspect(lease)
         })
     }
 
@@ -152,103 +151,35 @@ impl<I: Interceptor> RetentionStore for Through<I> {
         Box::pin(self.interceptor.purge(&*self.inner.retention, request))
     }
 
-    fn erase_payloads<'a>(&'a self, request: &'a EraseRequest<'a>) -> Answer<'a, u64> {
-        self.call(Part::Retention, "erase_payloads", move |inner| {
-            inner.retention.erase_payloads(request)
-        })
-    }
-
-    fn unerased_events<'a>(&'a self, after: Option<&'a str>) -> Answer<'a, Page<EventId>> {
-        self.call(Part::Retention, "unerased_events", move |inner| {
-            inner.retention.unerased_events(after)
-        })
+    forward! {
+        Part::Retention => retention;
+        fn erase_payloads(request: &'a EraseRequest<'a>) -> u64;
+        fn unerased_events(after: Option<&'a str>) -> Page<EventId>;
     }
 }
 
 impl<I: Interceptor> SubscriptionStore for Through<I> {
-    fn version(&self) -> Answer<'_, i64> {
-        self.call(Part::Subscriptions, "version", move |inner| {
-            inner.subscriptions.version()
-        })
-    }
-
-    fn subscriptions(&self) -> Answer<'_, Vec<Subscription>> {
-        self.call(Part::Subscriptions, "subscriptions", move |inner| {
-            inner.subscriptions.subscriptions()
-        })
-    }
-
-    fn change_subscriptions<'a>(&'a self, decide: Decide<'a>) -> Answer<'a, ()> {
-        self.call(Part::Subscriptions, "change_subscriptions", move |inner| {
-            inner.subscriptions.change_subscriptions(decide)
-        })
-    }
-
-    fn renew_subscriptions<'a>(&'a self, subscriptions: &'a [Subscription]) -> Answer<'a, ()> {
-        self.call(Part::Subscriptions, "renew_subscriptions", move |inner| {
-            inner.subscriptions.renew_subscriptions(subscriptions)
-        })
-    }
-
-    fn remove_subscriptions<'a>(&'a self, subscriptions: &'a [Subscription]) -> Answer<'a, ()> {
-        self.call(Part::Subscriptions, "remove_subscriptions", move |inner| {
-            inner.subscriptions.remove_subscriptions(subscriptions)
-        })
-    }
-
-    fn advance_version(&self) -> Answer<'_, ()> {
-        self.call(Part::Subscriptions, "advance_version", move |inner| {
-            inner.subscriptions.advance_version()
-        })
-    }
-
-    fn open_transactions(&self) -> Answer<'_, Vec<String>> {
-        self.call(Part::Subscriptions, "open_transactions", move |inner| {
-            inner.subscriptions.open_transactions()
-        })
-    }
-
-    fn prepared_transactions(&self) -> Answer<'_, Vec<String>> {
-        self.call(Part::Subscriptions, "prepared_transactions", move |inner| {
-            inner.subscriptions.prepared_transactions()
-        })
-    }
-
-    fn prepare_handlers<'a>(&'a self, handlers: &'a [HandlerId]) -> Answer<'a, ()> {
-        self.call(Part::Subscriptions, "prepare_handlers", move |inner| {
-            inner.subscriptions.prepare_handlers(handlers)
-        })
-    }
-
-    fn scan_events<'a>(
-        &'a self,
-        scan: Scan<'a>,
-        after: Option<&'a str>,
-        limit: usize,
-    ) -> Answer<'a, Page<EventSummary>> {
-        self.call(Part::Subscriptions, "scan_events", move |inner| {
-            inner.subscriptions.scan_events(scan, after, limit)
-        })
+    forward! {
+        Part::Subscriptions => subscriptions;
+        fn version() -> i64;
+        fn subscriptions() -> Vec<Subscription>;
+        fn change_subscriptions(decide: Decide<'a>) -> ();
+        fn renew_subscriptions(subscriptions: &'a [Subscription]) -> ();
+        fn remove_subscriptions(subscriptions: &'a [Subscription]) -> ();
+        fn advance_version() -> ();
+        fn open_transactions() -> Vec<String>;
+        fn prepared_transactions() -> Vec<String>;
+        fn prepare_handlers(handlers: &'a [HandlerId]) -> ();
+        fn scan_events(scan: Scan<'a>, after: Option<&'a str>, limit: usize) -> Page<EventSummary>;
     }
 }
 
 impl<I: Interceptor> StateStore for Through<I> {
-    fn read_state(&self, kind: StateKind) -> Answer<'_, Vec<(String, String)>> {
-        self.call(Part::State, "read_state", move |inner| {
-            inner.state.read_state(kind)
-        })
-    }
-
-    fn write_state<'a>(
-        &'a self,
-        kind: StateKind,
-        name: &'a str,
-        body: Option<&'a str>,
-        existing: Existing,
-    ) -> Answer<'a, ()> {
-        self.call(Part::State, "write_state", move |inner| {
-            inner.state.write_state(kind, name, body, existing)
-        })
+    forward! {
+        Part::State => state;
+        fn read_state(kind: StateKind) -> Vec<(String, String)>;
+        fn write_state(kind: StateKind, name: &'a str, body: Option<&'a str>, existing: Existing)
+            -> ();
     }
 }
 
@@ -257,162 +188,38 @@ impl<I: Interceptor> AdminStore for Through<I> {
         self.inner.admin.description()
     }
 
-    fn queues(&self, counting: Counting, now: Timestamp) -> Answer<'_, Vec<Queue>> {
-        self.call(Part::Admin, "queues", move |inner| {
-            inner.admin.queues(counting, now)
-        })
-    }
-
-    fn count_retries<'a>(
-        &'a self,
-        handler: &'a HandlerId,
-        after: Timestamp,
-        counting: Counting,
-    ) -> Answer<'a, Count> {
-        self.call(Part::Admin, "count_retries", move |inner| {
-            inner.admin.count_retries(handler, after, counting)
-        })
-    }
-
-    fn list_deliveries<'a>(
-        &'a self,
-        query: &'a DeliveryQuery,
-        now: Timestamp,
-    ) -> Answer<'a, DeliveryPage> {
-        self.call(Part::Admin, "list_deliveries", move |inner| {
-            inner.admin.list_deliveries(query, now)
-        })
-    }
-
-    fn list_events<'a>(&'a self, query: &'a EventQuery) -> Answer<'a, EventPage> {
-        self.call(Part::Admin, "list_events", move |inner| {
-            inner.admin.list_events(query)
-        })
-    }
-
-    fn statistics(&self, now: Timestamp) -> Answer<'_, Statistics> {
-        self.call(Part::Admin, "statistics", move |inner| {
-            inner.admin.statistics(now)
-        })
-    }
-
-    fn backlog(&self) -> Answer<'_, Vec<HandlerBacklog>> {
-        self.call(Part::Admin, "backlog", move |inner| inner.admin.backlog())
-    }
-
-    fn page<'a>(
-        &'a self,
-        listing: &'a Listing,
-        after: Option<&'a str>,
-        limit: usize,
-    ) -> Answer<'a, Page<Delivery>> {
-        self.call(Part::Admin, "page", move |inner| {
-            inner.admin.page(listing, after, limit)
-        })
-    }
-
-    fn parked<'a>(
-        &'a self,
-        handler: &'a HandlerId,
-        after: Option<&'a str>,
-        limit: usize,
-    ) -> Answer<'a, Page<Delivery>> {
-        self.call(Part::Admin, "parked", move |inner| {
-            inner.admin.parked(handler, after, limit)
-        })
-    }
-
-    fn locate<'a>(&'a self, event: &'a EventId) -> Answer<'a, Option<Located>> {
-        self.call(Part::Admin, "locate", move |inner| {
-            inner.admin.locate(event)
-        })
-    }
-
-    fn locate_deliveries<'a>(&'a self, ids: &'a [DeliveryId]) -> Answer<'a, Vec<Delivery>> {
-        self.call(Part::Admin, "locate_deliveries", move |inner| {
-            inner.admin.locate_deliveries(ids)
-        })
-    }
-
-    fn chain<'a>(&'a self, delivery: &'a Delivery) -> Answer<'a, Option<Chain>> {
-        self.call(Part::Admin, "chain", move |inner| {
-            inner.admin.chain(delivery)
-        })
-    }
-
-    fn dead_groups<'a>(
-        &'a self,
-        handler: Option<&'a HandlerId>,
-        counted: u64,
-        limit: usize,
-    ) -> Answer<'a, Vec<DeadGroup>> {
-        self.call(Part::Admin, "dead_groups", move |inner| {
-            inner.admin.dead_groups(handler, counted, limit)
-        })
-    }
-
-    fn count_dead<'a>(&'a self, range: &'a DeadRange, counting: Counting) -> Answer<'a, Count> {
-        self.call(Part::Admin, "count_dead", move |inner| {
-            inner.admin.count_dead(range, counting)
-        })
-    }
-
-    fn count_completed(&self) -> Answer<'_, u64> {
-        self.call(Part::Admin, "count_completed", move |inner| {
-            inner.admin.count_completed()
-        })
-    }
-
-    fn events<'a>(
-        &'a self,
-        search: EventSearch<'a>,
-        limit: usize,
-    ) -> Answer<'a, Page<StoredEvent>> {
-        self.call(Part::Admin, "events", move |inner| {
-            inner.admin.events(search, limit)
-        })
-    }
-
-    fn ids_of_key<'a>(
-        &'a self,
-        key: &'a OrderingKey,
-        after: Option<&'a str>,
-    ) -> Answer<'a, Page<EventId>> {
-        self.call(Part::Admin, "ids_of_key", move |inner| {
-            inner.admin.ids_of_key(key, after)
-        })
+    forward! {
+        Part::Admin => admin;
+        fn queues(counting: Counting, now: Timestamp) -> Vec<Queue>;
+        fn count_retries(handler: &'a HandlerId, after: Timestamp, counting: Counting) -> Count;
+        fn list_deliveries(query: &'a DeliveryQuery, now: Timestamp) -> DeliveryPage;
+        fn list_events(query: &'a EventQuery) -> EventPage;
+        fn statistics(now: Timestamp) -> Statistics;
+        fn backlog() -> Vec<HandlerBacklog>;
+        fn page(listing: &'a Listing, after: Option<&'a str>, limit: usize) -> Page<Delivery>;
+        fn parked(handler: &'a HandlerId, after: Option<&'a str>, limit: usize) -> Page<Delivery>;
+        fn locate(event: &'a EventId) -> Option<Located>;
+        fn locate_deliveries(ids: &'a [DeliveryId]) -> Vec<Delivery>;
+        fn chain(delivery: &'a Delivery) -> Option<Chain>;
+        fn dead_groups(handler: Option<&'a HandlerId>, counted: u64, limit: usize)
+            -> Vec<DeadGroup>;
+        fn count_dead(range: &'a DeadRange, counting: Counting) -> Count;
+        fn count_completed() -> u64;
+        fn events(search: EventSearch<'a>, limit: usize) -> Page<StoredEvent>;
+        fn ids_of_key(key: &'a OrderingKey, after: Option<&'a str>) -> Page<EventId>;
+        fn sessions(now: Timestamp, steady: Timestamp) -> Vec<Session>;
+        fn pauses() -> Vec<Pause>;
+        fn rate_limits() -> Vec<RateLimit>;
+        fn database_problems(now: Timestamp) -> Vec<DatabaseProblem>;
+        fn held_locks(now: Timestamp) -> Vec<(Waiters, DatabaseProblem)>;
+        fn records(before: Option<u64>, limit: usize) -> Vec<Record>;
+        fn put_reports(reports: &'a [Report], existing: Existing) -> ();
+        fn report_time(kind: ReportKind, newer: usize) -> Option<Timestamp>;
+        fn delete_reports(kind: ReportKind, range: Range<Timestamp>, name: Option<&'a str>) -> ();
     }
 
     fn lists_newest_first(&self) -> bool {
         self.inner.admin.lists_newest_first()
-    }
-
-    fn sessions(&self, now: Timestamp, steady: Timestamp) -> Answer<'_, Vec<Session>> {
-        self.call(Part::Admin, "sessions", move |inner| {
-            inner.admin.sessions(now, steady)
-        })
-    }
-
-    fn pauses(&self) -> Answer<'_, Vec<Pause>> {
-        self.call(Part::Admin, "pauses", move |inner| inner.admin.pauses())
-    }
-
-    fn rate_limits(&self) -> Answer<'_, Vec<RateLimit>> {
-        self.call(Part::Admin, "rate_limits", move |inner| {
-            inner.admin.rate_limits()
-        })
-    }
-
-    fn database_problems(&self, now: Timestamp) -> Answer<'_, Vec<DatabaseProblem>> {
-        self.call(Part::Admin, "database_problems", move |inner| {
-            inner.admin.database_problems(now)
-        })
-    }
-
-    fn held_locks(&self, now: Timestamp) -> Answer<'_, Vec<(Waiters, DatabaseProblem)>> {
-        self.call(Part::Admin, "held_locks", move |inner| {
-            inner.admin.held_locks(now)
-        })
     }
 
     fn step<'a>(&'a self, step: &'a Step) -> Answer<'a, Record> {
@@ -427,18 +234,6 @@ impl<I: Interceptor> AdminStore for Through<I> {
         self.inner.admin.purge_slack()
     }
 
-    fn records(&self, before: Option<u64>, limit: usize) -> Answer<'_, Vec<Record>> {
-        self.call(Part::Admin, "records", move |inner| {
-            inner.admin.records(before, limit)
-        })
-    }
-
-    fn put_reports<'a>(&'a self, reports: &'a [Report], existing: Existing) -> Answer<'a, ()> {
-        self.call(Part::Admin, "put_reports", move |inner| {
-            inner.admin.put_reports(reports, existing)
-        })
-    }
-
     fn reports(
         &self,
         kind: ReportKind,
@@ -449,23 +244,6 @@ impl<I: Interceptor> AdminStore for Through<I> {
             self.interceptor
                 .reports(&*self.inner.admin, kind, range, limit),
         )
-    }
-
-    fn report_time(&self, kind: ReportKind, newer: usize) -> Answer<'_, Option<Timestamp>> {
-        self.call(Part::Admin, "report_time", move |inner| {
-            inner.admin.report_time(kind, newer)
-        })
-    }
-
-    fn delete_reports<'a>(
-        &'a self,
-        kind: ReportKind,
-        range: Range<Timestamp>,
-        name: Option<&'a str>,
-    ) -> Answer<'a, ()> {
-        self.call(Part::Admin, "delete_reports", move |inner| {
-            inner.admin.delete_reports(kind, range, name)
-        })
     }
 }
 
