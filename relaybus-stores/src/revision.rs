@@ -9,7 +9,7 @@
 //! | --- | --- | --- |
 //! | 1 | 0.1.0 | the first tables |
 //! | 2, 3 | 0.2.0 | liveness locks, pauses, the audit log, reports |
-//! | 4 | 0.3.0 | the revision itself; each session records the revision of its code; durable subscriptions; parked keys |
+//! | 4 | 0.3.0 | the revision itself; durable subscriptions; parked keys |
 //! | 5 | 0.4.0 | PostgreSQL: indexes on the age of events, the expiry of sessions and returned deliveries |
 //! | 6 | 0.13.0 | the details of subscriptions, such as marks; PostgreSQL: the transaction id of each event |
 

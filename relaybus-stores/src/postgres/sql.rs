@@ -309,7 +309,6 @@ statements! {
         sessions_of_handler;
         lock_for_hand_over;
         hand_over;
-        record_session;
         add_setting;
         row_security;
         exposed_tables;

@@ -423,18 +423,6 @@ async fn a_worker_runs_without_write_access_to_the_meta_table() {
 }
 
 #[tokio::test]
-async fn ended_sessions_leave_no_record_of_their_revision() {
-    let desk = Desk::new().await;
-    Worker::new(&desk.store, &["h"], at(0))
-        .await
-        .close(at(0))
-        .await;
-    Worker::new(&desk.store, &["h"], at(0)).await;
-    let records = "SELECT count(*) FROM @meta WHERE name LIKE 'session:%'";
-    assert_eq!(number(&desk, records).await, 1);
-}
-
-#[tokio::test]
 async fn a_replaced_index_is_dropped_only_once_its_replacement_is_valid() {
     let _alone = ONE_AT_A_TIME.lock().await;
     let desk = Desk::new().await;

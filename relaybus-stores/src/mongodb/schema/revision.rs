@@ -1,5 +1,4 @@
-//! The schema revision. One document in `meta` records the revision of the collections, and the field `rv` of each
-//! session document records the revision of that worker's code. Only release 0.11.0 reads `rv`, and warns without it.
+//! The schema revision. One document in `meta` records the revision of the collections.
 
 use mongodb::bson::doc;
 use relaybus::Result;

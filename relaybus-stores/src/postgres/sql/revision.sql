@@ -1,14 +1,4 @@
--- Statements that record schema revisions in `meta`, and that check privileges, row-level security and the sequences.
-
--- name: record_session
--- Records in `meta` which schema revision a session's code was written for, and deletes the records of ended sessions.
--- A record is written after its session's row, so a record without such a row belongs to a session that has ended.
-WITH ended AS (
-  DELETE FROM {meta} WHERE name IN (
-    SELECT m.name FROM {meta} m WHERE starts_with(m.name, 'session:')
-      AND NOT EXISTS (SELECT 1 FROM {sessions} s WHERE s.owner = substr(m.name, 9) COLLATE "C") FOR UPDATE SKIP LOCKED)
-)
-INSERT INTO {meta} (name, value) VALUES ('session:' || :owner::text, :revision) ON CONFLICT (name) DO NOTHING
+-- Statements that add settings to `meta`, and that check privileges, row-level security and the sequences.
 
 -- name: add_setting
 INSERT INTO {meta} (name, value) VALUES (:name::text, :value::bigint) ON CONFLICT (name) DO NOTHING

@@ -64,7 +64,7 @@ impl Sessions {
         let mut document = doc! {
             "_id": &session.owner, "t": session.document.statement_number, "own": session.bucket_ids(), "hf": [],
             "x": session.expires_at.as_micros(), "ls": Timestamp::EPOCH.after(session.lease).as_micros(),
-            "ck": takeover::own_clock(), "r": opened, "rv": crate::revision::REVISION,
+            "ck": takeover::own_clock(), "r": opened,
             "hs": request.handlers.iter().map(HandlerId::as_str).collect::<Vec<_>>(),
         };
         if let Some(heartbeat) = &session.heartbeat {

@@ -53,9 +53,7 @@ impl Sessions {
                 session.row.lock = lock;
                 session.lanes.wants = wants;
                 session.row.status_uncertain = false;
-                if session.row.renamed.take().is_some() {
-                    self.record_session_revision(session).await;
-                }
+                session.row.renamed = None;
                 return Ok(());
             }
             session.halted(row.try_get_unchecked(0).map_err(failed)?);

@@ -18,7 +18,6 @@ pub(crate) mod takeover;
 use std::sync::Arc;
 use std::time::Duration;
 
-use relaybus::__private::Escaped;
 use relaybus::store::{Lease, LeaseState, SessionRequest, TurnRequest};
 use relaybus::{Error, Result, clock::Timestamp};
 use sqlx::Row;
@@ -34,7 +33,6 @@ use crate::postgres::encoding::args::{Binds, Time, clock_number};
 use crate::postgres::encoding::decode::{each_row, first_or_default};
 use crate::postgres::error::store_error;
 use crate::postgres::wakeups::start_listening;
-use crate::revision::REVISION;
 
 /// A session's statements time out after a third of its lease, within these bounds.
 const MIN_TIMEOUT: Duration = Duration::from_secs(1);
@@ -97,7 +95,6 @@ impl Sessions {
         self.db.wakeups.liveness_lock().add(request.alarm.clone());
         self.insert_session(&mut session, request).await?;
         self.db.wakeups.liveness_lock().opened();
-        self.record_session_revision(&mut session).await;
         // Acquire free lanes immediately. If this fails, the first dispatch cycle tries again.
         let mut first_turn: TurnRequest<'_> = TurnRequest::new(request.now);
         first_turn.steady = request.steady;
@@ -314,19 +311,5 @@ impl Sessions {
             .fetch(LOOKING, &self.db.sql.locate, binds)
             .await?;
         each_row(LOOKING, &rows, |row| row.try_get_unchecked(0))
-    }
-
-    /// Records which schema revision this release implements, for a session that has just opened, and removes the
-    /// records of sessions that have ended. Only release 0.11.0 reads the records. Without one, it warns about an older
-    /// worker and starts later, so an error is only logged.
-    pub(crate) async fn record_session_revision(&self, session: &mut PostgresSession) {
-        const RECORDING: &str = "record the session's schema revision";
-        let binds = session.binds().bind("revision", REVISION);
-        if let Err(error) = session
-            .query(RECORDING, &self.db.sql.record_session, binds)
-            .await
-        {
-            tracing::debug!(error = %Escaped(&error), "the session's schema revision was not recorded");
-        }
     }
 }
