@@ -34,7 +34,7 @@ pub struct Received {
 /// Passes the broker's messages to the service's inbox, as a subscription would.
 ///
 /// # Errors
-/// Fails if the store fails, or if the service has no handler for a message.
+/// Fails if the store fails, or if the bus drops a message that has no handler.
 pub async fn receive(bus: &RelayBus, messages: &[Envelope]) -> Result<Received> {
     let mut received = Received::default();
     for message in messages {

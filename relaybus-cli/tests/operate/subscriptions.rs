@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 use crate::blocker::Blocker;
-use crate::incident_drill::{Evening, until};
+use crate::incident_drill::Evening;
 use crate::terminal::Terminal;
 
 #[derive(Event, Serialize, Deserialize)]
@@ -141,38 +141,39 @@ fn new_and_resumed_backfills_print_their_progress() {
     );
 }
 
+/// Starts a handler that leaves one waiting event, because it takes another version of its type. Also returns the status.
+fn leave_an_event(evening: &Evening) -> (RelayBus<SqliteStore>, String) {
+    subscribe(evening, "mail.notice", &["parcel.shipped.v0"]);
+    let handle = |_: Envelope<Shipped>, _| async { Ok::<(), BoxError>(()) };
+    let worker = RelayBus::builder(open(evening))
+        .dispatcher(DispatcherOptions::default().poll_interval("200ms"))
+        .handler(Handler::new("mail.notice", handle))
+        .build()
+        .unwrap();
+    evening.runtime.block_on(async {
+        evening.bus.publish_detached(Shipped {}).await.unwrap();
+        worker.start().await.unwrap();
+        worker.until_idle().await.unwrap();
+    });
+    (worker, evening.sh(1, "relaybus status"))
+}
+
+#[test]
+fn a_backfill_of_none_skips_the_events_that_a_handler_left() {
+    let evening = Evening::on_sqlite();
+    let (_running, status) = leave_an_event(&evening);
+    assert!(status.contains("has not taken 1 event"), "{status}");
+    evening.sh(0, "relaybus backfill mail.notice --none --yes");
+    assert!(!evening.sh(1, "relaybus status").contains("has not taken"));
+}
+
 /// The missed events are reported as the first problem.
 #[test]
 fn the_terminal_ui_can_backfill_events_that_a_handler_missed() {
     let evening = Evening::on_sqlite();
-    let store: SqliteStore = open(&evening);
-    let worker = |is_durable: bool| {
-        let handle = |_: Envelope<Shipped>, _| async { Ok::<(), BoxError>(()) };
-        RelayBus::builder(store.clone())
-            .durable_subscriptions(is_durable)
-            .dispatcher(DispatcherOptions::default().poll_interval("200ms"))
-            .handler(Handler::new("mail.notice", handle))
-            .build()
-            .unwrap()
-    };
-    let _running = evening.runtime.block_on(async {
-        let (old, new) = (worker(false), worker(true));
-        old.start().await.unwrap();
-        old.stop().await.unwrap();
-        evening.bus.publish_detached(Shipped {}).await.unwrap();
-        new.start().await.unwrap();
-        new
-    });
-    let status: String = until(|| {
-        let status: String = evening.sh(1, "relaybus status");
-        if status.contains("missed events") {
-            Ok(status)
-        } else {
-            Err(status)
-        }
-    });
+    let (_running, status) = leave_an_event(&evening);
     for expected in [
-        "NEEDS ATTENTION\n  missed events  mail.notice has missed events\n",
+        "NEEDS ATTENTION\n  missed events  mail.notice has not taken 1 event\n",
         "\n                 relaybus backfill mail.notice --since 2",
         "\n  dead           billing.invoice has",
     ] {

@@ -60,6 +60,10 @@ async fn without_inprog_the_transaction_of_another_user_is_not_missed() {
     let own: RelayBus<MongoStore> = own.build().unwrap();
     own.start().await.unwrap();
     subscribe(own.store(), "old").await;
+    let keys = root.client().database("shop");
+    let keys = keys.collection("relaybus_keys");
+    let migration = doc! { "_id": { "upgrade": "typescript" } };
+    keys.insert_one(migration).await.unwrap();
     let mut late = begin(own.store()).await;
     own.publish(&mut late, Note(1)).await.unwrap();
     let worker = Recorder::start(login(&server, "worker").await, "first").await;
@@ -110,6 +114,30 @@ async fn a_mark_that_the_oplog_has_lost_brings_the_events_of_one_transaction_lif
     let worker = Recorder::start(MongoStore::clone(&store), "new").await;
     worker.until_blocked().await;
     late.commit().await.unwrap();
+    assert_eq!(worker.finish().await, [1]);
+    assert_eq!(warnings.count("no change stream shows"), 1);
+}
+
+/// A restore drops the outbox, which ends every change stream that begins at an earlier mark.
+#[tokio::test]
+async fn a_restored_mark_does_not_hold_its_handler() {
+    let (server, warnings) = (Mongodb::replica_set(1).unwrap(), Warnings::collect());
+    let open = async || {
+        let options: MongoOptions = MongoOptions::new().database("shop");
+        options.connect(&server.url()).await.unwrap()
+    };
+    let api: RelayBus<MongoStore> = RelayBus::builder(open().await).build().unwrap();
+    api.start().await.unwrap();
+    let mut blocker = begin(api.store()).await;
+    api.publish(&mut blocker, Note(0)).await.unwrap();
+    let stopped = Recorder::start(open().await, "new").await;
+    stopped.bus.stop().await.unwrap();
+    blocker.commit().await.unwrap();
+    let client = Client::with_uri_str(server.url()).await.unwrap();
+    let outbox = client.database("shop").collection::<()>("relaybus_outbox");
+    outbox.drop().await.unwrap();
+    let worker = Recorder::start(open().await, "new").await;
+    worker.bus.publish_detached(Note(1)).await.unwrap();
     assert_eq!(worker.finish().await, [1]);
     assert_eq!(warnings.count("no change stream shows"), 1);
 }

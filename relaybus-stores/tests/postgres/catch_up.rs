@@ -83,6 +83,15 @@ async fn an_event_from_the_dump_of_another_cluster_is_past() {
     assert!(handled_of_a_dump(None).await.is_empty());
 }
 
+/// In 32-bit arithmetic, this transaction id seems older than the row.
+#[tokio::test]
+async fn an_event_from_the_dump_of_a_much_busier_cluster_is_past() {
+    let desk: Desk = with_old_handler().await;
+    desk.run("SELECT @publish('note.v1', '0'); UPDATE @events SET xid = (xid::text::bigint + 3000000000)::text::xid8").await;
+    let worker = Recorder::start(open(&desk.schema), "new").await;
+    assert!(worker.finish().await.is_empty());
+}
+
 #[tokio::test]
 async fn an_event_from_the_dump_of_another_cluster_stays_past_when_it_is_rewritten() {
     for rewrite in rewrites(&["restored"]) {

@@ -454,7 +454,7 @@ async fn all_schedules_are_loaded_in_one_store_read_after_a_restart_or_outage() 
             _: &'static str,
             work: impl Future<Output = relaybus::Result<T>> + Send + 'a,
         ) -> relaybus::Result<T> {
-            self.0.fetch_add((part == Part::Admin).into(), SeqCst);
+            self.0.fetch_add((part == Part::State).into(), SeqCst);
             work.await
         }
     }

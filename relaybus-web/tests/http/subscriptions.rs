@@ -14,10 +14,9 @@ use crate::{FORM, LOOK, TOKEN, ask, dashboard, page};
 struct Shipped {}
 
 /// Builds a worker whose long poll interval makes a backfill wait 20 seconds before it scans events.
-fn worker(store: &MemoryStore, id: &str, is_durable: bool) -> RelayBus<MemoryStore> {
+fn worker(store: &MemoryStore, id: &str) -> RelayBus<MemoryStore> {
     let handle = |_: Envelope<Shipped>, _| async { Ok::<(), Error>(()) };
     RelayBus::builder(store.clone())
-        .durable_subscriptions(is_durable)
         .dispatcher(DispatcherOptions::default().poll_interval("10s"))
         .handler(Handler::new(id, handle))
         .build()
@@ -70,7 +69,7 @@ async fn assert_listed_as_text(router: &Router) {
 #[tokio::test]
 async fn only_users_with_full_access_can_unsubscribe_a_removed_handler() {
     let store = MemoryStore::new();
-    let retired = worker(&store, "<i>old", true);
+    let retired = worker(&store, "<i>old");
     retired.start().await.unwrap();
     retired.stop().await.unwrap();
     let admin: Admin = retired.admin();
@@ -148,7 +147,9 @@ async fn only_users_with_full_access_can_unsubscribe_a_removed_handler() {
 #[tokio::test(start_paused = true)]
 async fn the_dashboard_flags_missed_events_and_shows_the_progress_of_their_backfill() {
     let store = MemoryStore::new();
-    let (old, new) = (worker(&store, "mail", false), worker(&store, "mail", true));
+    let earlier_version = Handler::raw("mail", ["parcel.shipped.v0"], |_, _| async {});
+    let old = RelayBus::builder(store.clone()).handler(earlier_version);
+    let (old, new) = (old.build().unwrap(), worker(&store, "mail"));
     old.start().await.unwrap();
     old.stop().await.unwrap();
     publish_without_handlers(&store).await;
@@ -162,8 +163,8 @@ async fn the_dashboard_flags_missed_events_and_shows_the_progress_of_their_backf
     let router: &Router = &dashboard(admin.clone()).router();
     let overview: String = page(router, "").await;
     for expected in [
-        "has missed events",
-        "is subscribed now, so run a backfill, with an earlier <code>--since</code>",
+        "has not taken 1 event",
+        "<code>relaybus backfill mail --none</code>",
         r#"class="badge dead""#,
         "Backfill…",
     ] {

@@ -309,6 +309,7 @@ impl Progress {
             oldest_at: None,
             types: Vec::new(),
             sources: Vec::new(),
+            takes_waiting: false,
             owns_pause: false,
             uncounted: 0,
             skipped: 0,

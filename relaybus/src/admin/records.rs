@@ -162,6 +162,9 @@ pub(crate) struct Progress {
     /// The sources whose events the backfill of a route delivers.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(crate) sources: Vec<String>,
+    /// Whether it also delivers the events of other sources that have had no delivery.
+    #[serde(default)]
+    pub(crate) takes_waiting: bool,
     /// Whether a backfill has created its handler's pause, and so must remove it.
     #[serde(default)]
     pub(crate) owns_pause: bool,

@@ -4,7 +4,8 @@
 //! in the order of its key, so the order of the scan does not matter while the handler is paused.
 //!
 //! A route must not send received events back to the broker. Releases up to 0.12.0 did not mark those that had a delivery, so
-//! a route's backfill takes an event that had one only if its source has recently had a routed event.
+//! a route's backfill takes an event that had one, or [`may_be_received`] without one, only if its source has recently had a
+//! routed event.
 //!
 //! # Interleavings
 //!
@@ -20,7 +21,7 @@ use std::collections::{BTreeSet, HashSet};
 use std::time::Duration;
 
 use super::announce::{TIMEOUT, announce, edit};
-use super::terms::is_registered;
+use super::terms::{is_registered, may_be_received};
 use crate::admin::next_change::{NOTHING, NextChange};
 use crate::admin::records::{Progress, Stage};
 use crate::admin::selection::BATCH;
@@ -241,17 +242,19 @@ impl Admin {
         if handler.is_route() {
             let sources = self.publishing_sources().await?;
             let has_left: bool = subscriptions.iter().any(|one| one.details.left.is_some());
-            if sources.is_empty() && !has_left {
+            let takes_waiting: bool = self.takes_waiting(&subscriptions).await?;
+            if sources.is_empty() && !(has_left && takes_waiting) {
                 return Err(Error::configuration(format!(
                     "cannot backfill the route `{handler}`, because no recent event was routed, so published events cannot be told from received ones: try again after the next routed event, or use `relaybus deliver` for single events"
                 )));
             }
-            let of_sources: String = sources
-                .iter()
-                .map(|one| format!(" or are from {one}"))
-                .collect();
+            let waiting = takes_waiting.then(|| "had no delivery".to_owned());
+            let taken = waiting
+                .into_iter()
+                .chain(sources.iter().map(|one| format!("are from {one}")));
             plan.notes.push(format!(
-                "only published events that had no delivery{of_sources}, so that no received event returns to the broker"
+                "only published events that {}, so that no received event returns to the broker",
+                Vec::from_iter(taken).join(" or ")
             ));
         }
         plan.warnings.push(format!(
@@ -305,6 +308,7 @@ impl Admin {
         if !subscriptions.iter().all(is_registered) {
             announce(self.subscription_store(), self.clock.as_ref(), TIMEOUT).await?;
         }
+        progress.takes_waiting = handler.is_route() && self.takes_waiting(&subscriptions).await?;
         progress.types = subscriptions
             .into_iter()
             .map(|one| one.event_type)
@@ -398,7 +402,9 @@ impl Admin {
         progress.skipped += erased.len() as u64;
         let mut ids = Vec::from_iter(intact.iter().map(|event| event.id.clone()));
         if handler.is_route() {
-            let doubtful = intact.iter().filter(|event| !event.handlers.is_empty());
+            let doubtful = intact
+                .iter()
+                .filter(|event| !(progress.takes_waiting && event.handlers.is_empty()));
             let doubtful = Vec::from_iter(doubtful.map(|event| event.id.clone()));
             let mut foreign: HashSet<EventId> = HashSet::new();
             each_event(self.store(), &doubtful, |event| {
@@ -411,6 +417,12 @@ impl Admin {
         }
         let change = Change::Deliver(handler.clone(), ids);
         Ok(NextChange::One(change))
+    }
+
+    /// Whether a route's backfill takes the events without a delivery whatever their source.
+    async fn takes_waiting(&self, own: &[Subscription]) -> Result<bool> {
+        let all: Vec<Subscription> = self.subscriptions().await?;
+        Ok(!own.iter().any(|one| may_be_received(&one.event_type, &all)))
     }
 
     /// The sources of the newest events that a route has had.

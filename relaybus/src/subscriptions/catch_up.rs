@@ -124,11 +124,16 @@ impl Search<'_> {
             return Ok(());
         }
         let mut found: BTreeMap<(HandlerId, EventType), Left> = BTreeMap::new();
-        let mut after: Option<String> = None;
+        let (mut after, mut late): (Option<String>, Option<HashSet<EventId>>) = (None, None);
         loop {
             for event in self.next_page(Scan::Waiting(&types), &mut after).await? {
+                let late: &HashSet<EventId> = match &late {
+                    Some(late) => late,
+                    None => late.insert(self.late_events().await?),
+                };
                 for (one, mark) in self.takers(&event) {
-                    let is_owed: bool = mark.since.is_some_and(|since| event.stored_at >= since);
+                    let is_owed: bool = late.contains(&event.id)
+                        || mark.since.is_some_and(|since| event.stored_at >= since);
                     if is_open(mark) && waits_for(&event, mark) && !is_owed {
                         let left = found.entry((one.handler.clone(), one.event_type.clone()));
                         count(left.or_insert_with(|| none_like(&event, mark)), &event);
@@ -164,6 +169,23 @@ impl Search<'_> {
             }
         })
         .await
+    }
+
+    /// The events that committed after the mark without a handler. They are owed, so they need no decision.
+    async fn late_events(&mut self) -> Result<HashSet<EventId>> {
+        let (scan, mut after) = (Scan::CommittedAfter(&self.id.commits), None);
+        let mut late: HashSet<EventId> = HashSet::new();
+        loop {
+            let events = self.next_page(scan, &mut after).await?.into_iter();
+            late.extend(
+                events
+                    .filter(|one| one.handlers.is_empty())
+                    .map(|one| one.id),
+            );
+            if after.is_none() {
+                return Ok(late);
+            }
+        }
     }
 
     /// Adds the missing deliveries. The waiting events come first, because the other scans can end their waiting.

@@ -28,6 +28,13 @@ pub(super) fn is_registered(subscription: &Subscription) -> bool {
     subscription.is_ready || subscription.is_held()
 }
 
+/// Whether a handler takes another version of `name`. Releases up to 0.11.0 then stored received events of `name` with neither
+/// a delivery nor a mark, and a route must not send those back.
+pub(super) fn may_be_received(name: &EventType, all: &[Subscription]) -> bool {
+    let mut others = all.iter().filter(|one| one.event_type != *name);
+    others.any(|one| !one.handler.is_route() && one.event_type.is_version_of(name))
+}
+
 /// The mark of the handler's new subscription to `name`. `registered` has the store's [registered](is_registered)
 /// subscriptions. A new handler is also owed the events `since` that time.
 pub(super) fn mark(
@@ -60,6 +67,8 @@ pub(super) fn mark(
         Waiting::Leave
     } else if is_new && names.any(|other| other != name && has_subscriber(other)) {
         // The waiting events alone would leave holes, and the others could repeat a renamed handler's work.
+        Waiting::Leave
+    } else if spec.id.is_route() && may_be_received(name, registered) {
         Waiting::Leave
     } else if is_very_first {
         Waiting::Take

@@ -45,11 +45,6 @@ fn once_in(tools: &Path, name: &str, install: impl FnOnce(&Path) -> Result<()>) 
 /// # Errors
 /// When the package is not installed yet, and `micromamba` is missing or fails.
 pub fn conda(package: &str, version: &str) -> Result<PathBuf> {
-    conda_with(package, &[], version)
-}
-
-/// Like [`conda`], with additional packages of the same version in the same folder.
-pub fn conda_with(package: &str, additions: &[String], version: &str) -> Result<PathBuf> {
     once(&format!("{package}-{version}"), |prefix| {
         let micromamba = on_path("micromamba").ok_or_else(|| {
             Error::other(format!(
@@ -69,8 +64,7 @@ pub fn conda_with(package: &str, additions: &[String], version: &str) -> Result<
                 "-p",
             ])
             .arg(prefix)
-            .arg(format!("{package}={version}"))
-            .args(additions.iter().map(|name| format!("{name}={version}"))))
+            .arg(format!("{package}={version}")))
     })
 }
 

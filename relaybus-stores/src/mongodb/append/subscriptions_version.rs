@@ -131,7 +131,7 @@ impl SubscriptionsVersion {
 
     /// Whether a process has published as another database user than this one's.
     pub(crate) async fn has_other_users(&self) -> Result<bool> {
-        let others = doc! { "_id": { "$type": "object", "$ne": self.user().await? } };
+        let others = doc! { "_id": { "$type": "object", "$ne": self.user().await? }, "_id.user": { "$exists": true } };
         let query = Query::on(self.connections.keys(), others).then(doc! { "$limit": 1 });
         let mut commands = self.connections.commands("read the database users");
         Ok(!commands.fetch(vec![query]).await?.is_empty())

@@ -12,7 +12,7 @@ use relaybus::event::EventType;
 use relaybus::store::StoreTransaction;
 use relaybus::store::operate::{Page, invalid_cursor};
 use relaybus::store::subscriptions::{EventSummary, Scan};
-use relaybus::{Error, Result, clock::Timestamp};
+use relaybus::{Result, clock::Timestamp};
 
 use super::Operator;
 use super::cursor::IndexRange;
@@ -39,14 +39,17 @@ impl Operator {
                 let mark: bson::Timestamp = parse(mark)?;
                 let is_stream = |cursor: &&str| cursor.contains(' ');
                 if after.as_ref().is_none_or(is_stream) {
-                    match self.inserted_since(mark, after, limit).await {
+                    let cause: String = match self.inserted_since(mark, after, limit).await {
+                        Ok(Some(page)) => return Ok(page),
+                        Ok(None) => "the outbox was dropped or renamed, as by a restore".into(),
                         Err(error)
                             if matches!(code_in(&error), Some(HISTORY_LOST | UNAUTHORIZED)) =>
                         {
-                            tracing::warn!(error = %Escaped(&error), "no change stream shows which events followed a new subscription, so its handler also gets those of the preceding transaction lifetime");
+                            error.to_string()
                         }
-                        page => return page,
-                    }
+                        Err(error) => return Err(error),
+                    };
+                    tracing::warn!(error = %Escaped(&cause), "no change stream shows which events followed a new subscription, so its handler also gets those of the preceding transaction lifetime");
                 }
                 let at: Timestamp = Timestamp::EPOCH.after(Duration::from_secs(mark.time.into()));
                 let since = Scan::Since(at.before(self.transaction_lifetime().await));
@@ -106,13 +109,14 @@ impl Operator {
         Duration::from_secs(seconds.unwrap_or(DEFAULT_LIFETIME).unsigned_abs().into()) * 3 / 2
     }
 
-    /// A cursor has the id of the dummy document, and the cluster time at which the next page begins.
+    /// A cursor has the id of the dummy document, and the cluster time at which the next page begins. Returns `None` if the
+    /// server has ended the stream.
     async fn inserted_since(
         &self,
         mark: bson::Timestamp,
         after: Option<&str>,
         limit: usize,
-    ) -> Result<Page<EventSummary>> {
+    ) -> Result<Option<Page<EventSummary>>> {
         let (end, mut at): (ObjectId, bson::Timestamp) =
             match after.and_then(|text| text.split_once(' ')) {
                 Some((end, at)) => (end.parse().map_err(|_| invalid_cursor(end))?, parse(at)?),
@@ -137,9 +141,11 @@ impl Operator {
             else {
                 continue;
             };
-            let inserted: &Document = change.get_document("fullDocument").map_err(malformed)?;
+            let Ok(inserted) = change.get_document("fullDocument") else {
+                break;
+            };
             if inserted.get_object_id("_id").is_ok_and(|id| id == end) {
-                return Ok(Page { items, next: None });
+                return Ok(Some(Page { items, next: None }));
             }
             let previous = std::mem::replace(
                 &mut at,
@@ -147,15 +153,12 @@ impl Operator {
             );
             if items.len() >= limit.max(1) && at != previous {
                 let next = Some(format!("{end} {}.{}", at.time, at.increment));
-                return Ok(Page { items, next });
+                return Ok(Some(Page { items, next }));
             }
             let raw = RawDocumentBuf::try_from(inserted).map_err(malformed)?;
             items.extend(summary(Row::read(&raw).map_err(malformed)?));
         }
-        Err(Error::store_retryable(
-            format!("could not {SCANNING}, because the outbox was dropped or renamed: try again"),
-            "the change stream has ended",
-        ))
+        Ok(None)
     }
 
     async fn write_dummy(&self) -> Result<ObjectId> {

@@ -97,13 +97,15 @@ FROM (SELECT *, row_number() OVER () AS number FROM (
   SELECT e.id, e.type, e.created_at, e.headers, e.handlers,
     ((:types::text[] IS NULL OR cardinality(e.handlers) = 0 AND e.type = ANY(:types))
       AND (:since::timestamptz IS NULL OR e.created_at >= :since)
-      AND (:mark::text IS NULL OR NOT pg_visible_in_snapshot(e.xid, (SELECT :mark::pg_snapshot)) AND {>has_own_xid})) IS TRUE AS is_selected
+      AND (:mark::text IS NULL OR NOT pg_visible_in_snapshot(e.xid, (SELECT :mark::pg_snapshot))
+        AND e.xid < (SELECT pg_snapshot_xmax(pg_current_snapshot())) AND {>has_own_xid})) IS TRUE AS is_selected
   FROM {events} e WHERE e.id > :after ORDER BY e.id LIMIT :limit) w) e
 WHERE e.is_selected OR e.number = :limit
 
 -- name: has_own_xid
 -- False for an event from the dump of another cluster, whose `xid` this cluster had not reached when it wrote the row.
--- `xmin` alone would not do, because a savepoint or an update changes it.
+-- `xmin` alone would not do, because a savepoint or an update changes it. `age` wraps around at 32 bits, so the scan also
+-- excludes every `xid` that this cluster has still not reached.
 age(e.xmin) <= age(e.xid::xid)
 
 -- name: keep_own_xid

@@ -59,6 +59,21 @@ async fn only_the_keys_with_an_event_of_its_new_type_wait_for_a_running_handler(
 }
 
 #[tokio::test(start_paused = true)]
+async fn an_event_that_commits_after_the_mark_raises_no_question() {
+    let service = Service::new();
+    service.subscribe("known", &[SHIPPED]).await;
+    let api = service.api();
+    let mut open = api.begin().await.unwrap();
+    let publish = api.publish(open.store_transaction(), placed("o", 1));
+    publish.await.unwrap();
+    let (handler, handled) = recording("new", &[PLACED, SHIPPED]);
+    let worker = started(service.builder().handler(handler)).await;
+    open.commit().await.unwrap();
+    worker.until_idle().await.unwrap();
+    assert_eq!(handled.count(), 1);
+}
+
+#[tokio::test(start_paused = true)]
 async fn many_new_handlers_wait_for_transactions_together() {
     let service = Service::new();
     let api = service.api();

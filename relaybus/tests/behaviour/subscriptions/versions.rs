@@ -128,6 +128,40 @@ async fn renaming_a_routed_event_type_logs_one_warning_about_the_obsolete_route(
     assert_eq!(log.with("with their payloads unchanged").len(), 1);
 }
 
+/// Release 0.11.0 stored a received event of another version like a published one that has no handler.
+#[tokio::test(start_paused = true)]
+async fn a_new_route_compares_the_sources_of_waiting_events_that_may_have_been_received() {
+    let (service, broker) = (Service::new(), Broker::new("kafka"));
+    service.subscribe("h", &["order.placed.v0"]).await;
+    let foreign = service.builder().source("elsewhere").build().unwrap();
+    foreign.publish_detached(placed("o", 0)).await.unwrap();
+    service
+        .api()
+        .publish_detached(placed("o", 1))
+        .await
+        .unwrap();
+    let relay = service.builder().transport(broker.shared());
+    let relay = started(relay.route(Route::to("kafka", "orders").event::<Placed>())).await;
+    relay.until_idle().await.unwrap_err();
+    service
+        .api()
+        .publish_detached(placed("o", 2))
+        .await
+        .unwrap();
+    let handler = id("relaybus.transport:kafka:orders");
+    let backfill = Action::Backfill {
+        handler,
+        since: None,
+    };
+    service.act(backfill).await.unwrap();
+    pass(secs(15)).await;
+    let sent = broker.sent().all();
+    assert_eq!(
+        Vec::from_iter(sent.iter().map(|(_, event)| &*event.source)),
+        ["api"; 2]
+    );
+}
+
 #[tokio::test(start_paused = true)]
 async fn the_backfill_of_a_new_route_skips_received_events() {
     let (service, broker) = (Service::new(), Broker::new("kafka"));

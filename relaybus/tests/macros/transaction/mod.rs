@@ -503,6 +503,8 @@ async fn the_commit_wakes_the_dispatcher() {
         .build()
         .unwrap();
     bus.start().await.unwrap();
+    bus.until_idle().await.unwrap();
+    tokio::time::sleep(std::time::Duration::from_millis(10)).await;
     let before = clock.now();
     strict(&bus, &bus).await.unwrap();
     seen.notified().await;
