@@ -461,15 +461,9 @@ impl PostgresStore {
             sessions.clone(),
             lifecycle.clone(),
         ));
-        let parts = Parts::new(
-            lifecycle,
-            outbox,
-            retention,
-            operator.clone(),
-            operator.clone(),
-            operator,
-        )
-        .shared();
+        let (subscriptions, state) = (operator.clone(), operator.clone());
+        let parts =
+            Parts::new(lifecycle, outbox, retention, subscriptions, state, operator).shared();
         Ok(Self {
             db,
             transactions,

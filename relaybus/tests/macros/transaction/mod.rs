@@ -504,7 +504,7 @@ async fn the_commit_wakes_the_dispatcher() {
         .unwrap();
     bus.start().await.unwrap();
     bus.until_idle().await.unwrap();
-    tokio::time::sleep(std::time::Duration::from_millis(10)).await;
+    clock.sleep(std::time::Duration::from_millis(10)).await;
     let before = clock.now();
     strict(&bus, &bus).await.unwrap();
     seen.notified().await;
