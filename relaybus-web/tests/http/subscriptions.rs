@@ -171,7 +171,10 @@ async fn the_dashboard_flags_missed_events_and_shows_the_progress_of_their_backf
         assert!(overview.contains(expected), "{expected}: {overview}");
     }
     let handler: String = page(router, "/handlers?id=mail").await;
-    assert!(handler.contains(r#"name="backfill""#) && !handler.contains("Unsubscribe…"));
+    assert!(handler.contains(r#"name="backfill""#));
+    let can_unsubscribe =
+        |version: u8| handler.contains(&format!("<option>parcel.shipped.v{version}"));
+    assert!(can_unsubscribe(0) && !can_unsubscribe(1), "{handler}");
 
     let dated: String = page(router, "/plan?backfill=mail&since=2020-01-01T00:00:00Z").await;
     assert!(

@@ -28,8 +28,10 @@ pub(crate) struct Appending<'e> {
 }
 
 impl<'e> Appending<'e> {
-    pub(crate) fn published(engine: &'e Engine) -> Self {
-        engine.has_published.store(true, Ordering::Relaxed);
+    pub(crate) fn published(engine: &'e Engine, is_in_transaction: bool) -> Self {
+        if is_in_transaction {
+            engine.has_published.store(true, Ordering::Relaxed);
+        }
         Self::fired(engine, &[])
     }
 
@@ -46,7 +48,7 @@ impl<'e> Appending<'e> {
     pub(crate) fn received(engine: &'e Engine) -> Self {
         Self {
             origin: Origin::Received,
-            ..Self::published(engine)
+            ..Self::published(engine, false)
         }
     }
 

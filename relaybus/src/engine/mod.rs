@@ -110,7 +110,7 @@ pub(crate) struct Engine {
     pub(crate) hears_commits: AtomicBool,
     /// The bus has started and nobody has stopped it.
     pub(crate) is_running: AtomicBool,
-    /// Whether this bus has ever published an event.
+    /// Whether this bus has ever published an event in its caller's transaction.
     pub(crate) has_published: AtomicBool,
     pub(crate) store_answers: StoreAnswers,
     pub(crate) transactions: TransactionHealth,

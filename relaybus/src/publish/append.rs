@@ -17,7 +17,7 @@ pub(super) async fn append<S: EventStore, H: HandleOf<S::Family> + ?Sized>(
     batch: &mut AppendBatch,
 ) -> Result<Appended> {
     let _publishing = engine.publishing(batch);
-    let mut appending = Appending::published(engine);
+    let mut appending = Appending::published(engine, matches!(target, Target::Handle(..)));
     appending.address(batch);
     loop {
         if appending.has_stored_nothing() {

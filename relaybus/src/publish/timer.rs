@@ -42,7 +42,7 @@ pub(super) async fn set<S: EventStore, H: HandleOf<S::Family> + ?Sized>(
     batch: &mut AppendBatch,
 ) -> Result<TimerFound> {
     batch.refuse_larger(MAX_EVENT_BYTES)?;
-    let appending = Appending::published(engine);
+    let appending = Appending::published(engine, matches!(target, Target::Handle(..)));
     appending.address(batch);
     let has_handlers: bool = batch.events.iter().any(|event| !event.handlers.is_empty());
     if has_handlers && !engine.subscribers.known().is_read {

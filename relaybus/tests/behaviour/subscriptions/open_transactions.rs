@@ -114,6 +114,23 @@ async fn a_drain_beside_another_process_s_transaction_runs_the_other_handlers() 
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_drain_after_a_detached_publish_waits_for_another_process_s_transaction() {
+    let service = Service::new();
+    let api = service.api();
+    let mut open = api.begin().await.unwrap();
+    let publish = api.publish(open.store_transaction(), placed("o", 1));
+    publish.await.unwrap();
+    let job = service.builder().handler(recording("new", &[PLACED]).0);
+    let job = job.build().unwrap();
+    job.publish_detached(placed("other", 2)).await.unwrap();
+    let (handled, ()) = tokio::join!(job.drain(), async {
+        pass(secs(20)).await;
+        open.commit().await.unwrap();
+    });
+    assert_eq!(handled.unwrap(), 2);
+}
+
+#[tokio::test(start_paused = true)]
 async fn an_open_transaction_gives_a_new_handler_no_events_that_others_had() {
     let service = Service::new();
     service.subscribe("first", &[PLACED]).await;

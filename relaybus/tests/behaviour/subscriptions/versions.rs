@@ -140,7 +140,7 @@ async fn a_new_route_compares_the_sources_of_waiting_events_that_may_have_been_r
         .publish_detached(placed("o", 1))
         .await
         .unwrap();
-    let relay = service.builder().transport(broker.shared());
+    let relay = service.builder().source("relay").transport(broker.shared());
     let relay = started(relay.route(Route::to("kafka", "orders").event::<Placed>())).await;
     relay.until_idle().await.unwrap_err();
     service
