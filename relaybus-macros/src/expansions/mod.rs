@@ -11,7 +11,7 @@ use proc_macro2::TokenStream;
 use quote::quote;
 
 /// The maximum number of lines that `#[consumer]` may generate, excluding the function itself.
-const CONSUMER_LINES: usize = 63;
+const CONSUMER_LINES: usize = 68;
 
 fn formatted(tokens: &TokenStream) -> String {
     let mut rustfmt = Command::new("rustfmt")

@@ -205,7 +205,7 @@ async fn the_error_for_newer_tables_names_their_version() {
     let fixture = Fixture::new().await;
     let mut connection = raw(fixture.store.path()).await;
     connection
-        .execute("UPDATE relaybus_meta SET value = '6' WHERE name = 'schema_version'")
+        .execute("UPDATE relaybus_meta SET value = '7' WHERE name = 'schema_version'")
         .await
         .unwrap();
     connection
@@ -217,7 +217,7 @@ async fn the_error_for_newer_tables_names_their_version() {
         .expect_err("a later version")
         .to_string();
     assert!(
-        error.contains("have version `6`") && error.contains("upgrade the program"),
+        error.contains("have version `7`") && error.contains("upgrade the program"),
         "{error}"
     );
     connection.close().await.unwrap();

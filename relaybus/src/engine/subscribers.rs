@@ -96,11 +96,12 @@ impl Subscribers {
         let all: Vec<Subscription> = store.subscriptions().await?;
         let is_held =
             |one: &&Subscription| holds && one.is_held() && own.by_id.contains_key(&one.handler);
-        self.hold(all.iter().filter(is_held).cloned().collect(), dispatchers);
+        let held = all.iter().filter(is_held).cloned().collect();
+        self.hold(held, own, dispatchers);
         Ok(self.store(reload, (version, all), own))
     }
 
-    fn hold(&self, held: Arc<[Subscription]>, dispatchers: &Watchers) {
+    fn hold(&self, held: Arc<[Subscription]>, own: &Handlers, dispatchers: &Watchers) {
         let earlier: Arc<[Subscription]> = self.held.send_replace(held.clone());
         let was_asked = |one: &Subscription| {
             earlier
@@ -109,7 +110,7 @@ impl Subscribers {
         };
         for text in held
             .iter()
-            .filter(|one| !was_asked(one))
+            .filter(|one| !was_asked(one) && own.by_id[&one.handler].backfill.is_none())
             .filter_map(question)
         {
             tracing::error!("{}", Escaped(&text));

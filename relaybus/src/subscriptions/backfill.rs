@@ -257,9 +257,11 @@ impl Admin {
                 Vec::from_iter(taken).join(" or ")
             ));
         }
-        plan.warnings.push(format!(
-            "{handler} may already have run later events with the same ordering keys"
-        ));
+        if !subscriptions.iter().any(Subscription::needs_answer) {
+            plan.warnings.push(format!(
+                "{handler} may already have run later events with the same ordering keys"
+            ));
+        }
         self.warn_of_standstill(plan, handler).await
     }
 

@@ -111,9 +111,11 @@ async fn a_deployment_with_a_backfill_setting_answers_for_a_held_handler() {
             .await
             .unwrap();
         let (handler, handled) = recording("h", &[PLACED]);
+        let log = Logged::capture();
         let worker = started(service.builder().handler(handler.backfill(backfill))).await;
         worker.until_idle().await.unwrap();
         assert_eq!(handled.count(), expected);
+        assert_eq!(log.with("runs nothing yet"), [""; 0]);
     }
 }
 
