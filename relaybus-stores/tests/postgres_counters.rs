@@ -329,6 +329,8 @@ async fn one_key_per_event(
         store.wake_up(WakeUpMode::Poll).build().unwrap()
     };
     let (publisher, totals) = totals::bus(store(), totals::Form::Single).await;
+    // Subscribe first: after a claim that a catch-up leaves empty, the next one waits for a clock that advances.
+    publisher.drain().await.unwrap();
     totals::publish(&publisher, EVENTS, EVENTS, |number| number).await;
     publisher.stop().await.unwrap();
     let worker = RelayBus::builder(store()).clock(Instantaneous);

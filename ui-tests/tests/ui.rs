@@ -19,6 +19,8 @@ fn invalid_uses_produce_the_expected_compile_errors() {
             .arg("--nocapture")
             .env("CARGO_ENCODED_RUSTFLAGS", FLAGS)
             .env("CARGO_PROFILE_DEV_DEBUG", "0")
+            // trybuild copies the workspace's profiles, and Cargo warns about the packages that its project lacks.
+            .env("CARGO_TERM_QUIET", "true")
             .stdout(Stdio::null())
             .status();
         return assert!(rerun.unwrap().success());

@@ -174,7 +174,7 @@ fn the_terminal_ui_can_backfill_events_that_a_handler_missed() {
     let (_running, status) = leave_an_event(&evening);
     for expected in [
         "NEEDS ATTENTION\n  missed events  mail.notice has not taken 1 event\n",
-        "\n                 relaybus backfill mail.notice --since 2",
+        "run `relaybus backfill mail.notice --since 2",
         "\n  dead           billing.invoice has",
     ] {
         assert!(status.contains(expected), "{status}");

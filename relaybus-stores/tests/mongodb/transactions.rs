@@ -130,13 +130,15 @@ async fn contention_for_a_key_within_one_process_costs_no_extra_commands() {
         .await
         .unwrap();
     };
+    // The first publish also asks for the database user.
+    publish(&here).await;
     proxy.take();
     join_all((0..40).map(|_| publish(&here))).await;
     let sent = proxy.take();
     assert_eq!(sent.iter().filter(|one| !one.reads_meta).count(), 40 * 3);
     // Publishers in two processes conflict on the server, and see no error either.
     join_all((0..40).map(|n| publish([&here, &there][n % 2]))).await;
-    assert_eq!(count(&store, "relaybus_outbox").await, 80);
+    assert_eq!(count(&store, "relaybus_outbox").await, 81);
 }
 
 #[tokio::test]

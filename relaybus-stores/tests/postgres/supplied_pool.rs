@@ -44,6 +44,7 @@ async fn closing_a_supplied_pool_closes_the_stores_connections_too() {
             .unwrap();
         let desk = Desk { store, schema };
         bus.start().await.unwrap();
+        bus.until_idle().await.unwrap();
         if has_running_call {
             bus.publish_detached(Note {}).await.unwrap();
             steps.wait().await;

@@ -178,6 +178,7 @@ async fn a_worker_passes_the_readiness_check_while_the_pool_is_busy() {
     let pool = pool.connect_lazy_with(server.login("old"));
     let bus = worker(&pool);
     bus.start().await.unwrap();
+    bus.until_idle().await.unwrap();
     let taken = pool.acquire().await.unwrap();
     publish(&bus, 1).await;
     until(

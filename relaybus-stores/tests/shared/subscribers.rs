@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 #[event("note.v1")]
 pub struct Note(pub u32);
 
-/// Stores a ready subscription to [`Note`], and waits for nobody.
+/// Stores a ready subscription to [`Note`], without waiting for open transactions.
 pub async fn subscribe(store: &impl EventStore, id: &'static str) {
     let (store, id) = (&store.parts().subscriptions, HandlerId::from_static(id));
     let ready = Subscription::new(id.clone(), Note::TYPE, Timestamp::EPOCH).stored(true, None);

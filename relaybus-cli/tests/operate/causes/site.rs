@@ -119,6 +119,13 @@ impl Site {
                 .then_some(())
                 .ok_or_else(|| process.output())
         });
+        until(|| {
+            let all = self
+                .runtime
+                .block_on(self.publisher.admin().subscriptions());
+            let is_ready: bool = all.unwrap().iter().all(|one| one.is_ready);
+            is_ready.ok_or_else(|| process.output())
+        });
         self.workers.push(process);
         id
     }

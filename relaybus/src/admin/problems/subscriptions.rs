@@ -32,12 +32,13 @@ impl Admin {
             let handler: &HandlerId = &own[0].handler;
             let mut marks = own.iter().filter_map(|one| one.details.mark.as_ref());
             let slow = marks.find(|mark| now.since(mark.id.at) >= SLOW_CATCH_UP);
+            let view = handlers.iter().find(|view| view.queue.handler == *handler);
+            // Without a worker, the mark is only a consequence.
+            let has_worker: bool = view.is_some_and(|view| !view.workers.is_empty());
+            let slow = slow.filter(|mark| has_worker || mark.blocker.is_some());
             problems.extend(slow.map(|mark| catching_up(handler, mark)));
             problems.extend(self.left_events(own, now).await?);
-            let is_backlogged = |view: &HandlerView| {
-                view.queue.handler == *handler && view.queue.waiting.number() >= BACKLOG
-            };
-            if handlers.iter().any(is_backlogged) {
+            if view.is_some_and(|view| view.queue.waiting.number() >= BACKLOG) {
                 problems.extend(self.lacking_keys(own).await?);
             }
         }

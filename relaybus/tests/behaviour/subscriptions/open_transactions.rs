@@ -38,7 +38,9 @@ async fn only_the_keys_with_an_event_of_its_new_type_wait_for_a_running_handler(
         .id;
     let (handler, handled) = recording("h", &[PLACED, SHIPPED]);
     let worker = started(service.builder().handler(handler)).await;
+    // relaybus-lint: allow(publish_detached): the open transaction stands for another process
     let waiting = api.publish_detached(placed("waits", 2)).await.unwrap().id;
+    // relaybus-lint: allow(publish_detached): the open transaction stands for another process
     let free = api.publish_detached(shipped("free")).await.unwrap().id;
     pass(secs(60)).await;
     let ids = || Vec::from_iter(handled.all().into_iter().map(|event| event.id));
@@ -122,6 +124,7 @@ async fn a_drain_after_a_detached_publish_waits_for_another_process_s_transactio
     publish.await.unwrap();
     let job = service.builder().handler(recording("new", &[PLACED]).0);
     let job = job.build().unwrap();
+    // relaybus-lint: allow(publish_detached): the open transaction stands for another process
     job.publish_detached(placed("other", 2)).await.unwrap();
     let (handled, ()) = tokio::join!(job.drain(), async {
         pass(secs(20)).await;

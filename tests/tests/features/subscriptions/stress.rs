@@ -159,7 +159,7 @@ impl<'a> Round<'a> {
         let mut traps: Vec<Trap> = (0..2).map(|_| random_trap(&mut rng)).collect();
         nap(&mut rng, 700).await;
         if ids == ["backfilled"] {
-            // As the first handler it would take the waiting events from nobody. Another test interrupts backfills.
+            // It must not be the first handler. Another test interrupts backfills.
             until("a worker has started", async || self.has_any_started.get()).await;
             traps.clear();
         }
