@@ -86,7 +86,7 @@ pub(super) async fn ask(
                 .await?;
             out.show(&found, views::explanation(&found))?;
             match found.why {
-                Why::Done { actions } if actions.is_empty() => {}
+                Why::Done => {}
                 Why::Running { lease_until, .. } if lease_until > found.read_at => {}
                 _ => return Ok(Outcome::Found),
             }

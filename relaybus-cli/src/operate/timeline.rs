@@ -4,7 +4,7 @@ use std::io::{Write, stderr};
 use std::time::Duration;
 
 use relaybus::admin::words::{number, time};
-use relaybus::admin::{Admin, DeliveryStatus, Timeline, TimelineEvent};
+use relaybus::admin::{Admin, Timeline, TimelineEvent};
 use relaybus::clock::{Clock, SystemClock, Timestamp};
 use relaybus::event::OrderingKey;
 
@@ -78,13 +78,7 @@ fn lines(page: &Timeline, now: Timestamp) -> Text {
             event.id
         ));
         for (handler, status) in one.statuses() {
-            let status: &str = match status {
-                DeliveryStatus::Pending => "pending",
-                DeliveryStatus::Processing => "processing",
-                DeliveryStatus::Dead => "dead",
-                DeliveryStatus::Completed if one.is_erased => "done or removed",
-                DeliveryStatus::Completed => "done",
-            };
+            let status: &str = super::views::status_word(status);
             let own = deliveries.iter().find(|one| one.id.handler() == handler);
             let error = own
                 .and_then(|one| one.error.as_ref())

@@ -133,9 +133,12 @@ pub(super) fn status(overview: &Overview, width: usize) -> Text {
             "does not apply"
         };
         text.line(format!(
-            "  {} {effect}, renewed by {} {age} ago",
+            "  {} {effect}, recorded by {} {age} ago",
             record.setting, record.service
         ));
+        for service in &record.lacking {
+            text.line(format!("    {service} runs without it, and keeps more"));
+        }
     }
     text.line("").line(totals(overview));
     let troubled = overview
@@ -314,10 +317,7 @@ pub(super) fn delivery(found: &Explanation) -> Text {
             .find(|other| other.id.handler() == handler);
         let status = match other {
             Some(other) => tables::status(other),
-            None if found.possibly_removed.contains(handler) => {
-                "done, or removed by an admin action"
-            }
-            None => "done",
+            None => status_word(event.status_of(handler, &[])),
         };
         text.line(format!("  also for     {handler}: {status}"));
     }
@@ -326,6 +326,17 @@ pub(super) fn delivery(found: &Explanation) -> Text {
         text.line(format!("  {line}"));
     }
     text
+}
+
+/// `None` stands for a delivery that was removed unhandled.
+pub(super) fn status_word(status: Option<DeliveryStatus>) -> &'static str {
+    match status {
+        Some(DeliveryStatus::Pending) => "pending",
+        Some(DeliveryStatus::Processing) => "processing",
+        Some(DeliveryStatus::Completed) => "done",
+        Some(DeliveryStatus::Dead) => "dead",
+        None => "removed",
+    }
 }
 
 pub(super) fn matches(found: &Found, tables: Tables) -> Text {
@@ -350,13 +361,7 @@ pub(super) fn matches(found: &Found, tables: Tables) -> Text {
         ));
         for handler in &event.handlers {
             let id = DeliveryId::new(handler.clone(), event.id.clone());
-            let status: &str = match found.statuses.get(&id) {
-                Some(DeliveryStatus::Pending) => "pending",
-                Some(DeliveryStatus::Processing) => "processing",
-                Some(DeliveryStatus::Completed) => "done",
-                Some(DeliveryStatus::Dead) => "dead",
-                None => "done or removed",
-            };
+            let status: &str = status_word(found.statuses.get(&id).copied());
             let show: String = format!("    relaybus show {}", shell_word(&id.to_string()));
             text.line(format!("  {handler}: {status}"));
             text.toned(Tone::Command, show);

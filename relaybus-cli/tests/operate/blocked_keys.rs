@@ -84,10 +84,7 @@ fn a_key_is_listed_and_erased() {
     let done: String = evening.sh(0, "relaybus erase c-17 --yes --reason 'ticket 4711'");
     assert!(done.contains("2 events erased"), "{done}");
     let listed: String = evening.sh(0, "relaybus timeline c-17");
-    assert!(
-        listed.contains("billing.invoice  done or removed"),
-        "{listed}"
-    );
+    assert!(listed.contains("billing.invoice  removed"), "{listed}");
     assert_eq!(
         (listed.matches(" erased").count(), listed.contains("dead")),
         (2, false)

@@ -396,10 +396,7 @@ fn pasted_ids_are_accepted_despite_case_quotes_or_missing_hyphens() {
         &evening,
         0,
         &format!("relaybus show {upper}"),
-        &[
-            "for mail.archive",
-            "mail.send: done, or removed by an admin action",
-        ],
+        &["for mail.archive", "mail.send: removed"],
     );
 
     let workers: Value = serde_json::from_str(&evening.sh(0, "relaybus workers --json")).unwrap();

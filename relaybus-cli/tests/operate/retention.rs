@@ -21,7 +21,7 @@ fn status_lists_a_retention_record_until_it_is_cleared() {
     });
     let status = cli(0, "status");
     assert!(
-        status.contains("completed=30d applies, renewed by shop"),
+        status.contains("completed=30d applies, recorded by shop"),
         "{status}"
     );
     cli(2, "clear-retention completed=31d --yes");

@@ -306,7 +306,7 @@ impl MongoStore {
         });
         let transactions = Transactions::new(db.clone());
         let schema = Arc::new(Schema::new(db.clone(), transactions.clone()));
-        let retention = Arc::new(Retention::new(db.clone()));
+        let retention = Arc::new(Retention::new(db.clone(), transactions.clone()));
         let publisher = Arc::new(Publisher::new(db.clone(), transactions.clone()));
         let sessions = Arc::new(Sessions::new(
             db.clone(),

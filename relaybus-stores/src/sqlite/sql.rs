@@ -92,6 +92,7 @@ statements! {
         settings;
         upgrade_from_1 = upgrade + first;
         upgrade_from_2 = upgrade;
+        upgrade_to_6;
     }
 }
 

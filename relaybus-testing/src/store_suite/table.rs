@@ -273,6 +273,7 @@ macro_rules! store_cases {
                 an_event_remembers_what_was_discarded_and_delivered
                 what_runs_now_keeps_its_attempts_and_its_place
                 a_change_that_races_with_a_join_strands_nothing
+                a_removal_is_recorded_with_its_event
                 giving_up_frees_the_key
                 what_a_worker_did_meanwhile_stands
                 a_session_is_listed_until_it_is_ended

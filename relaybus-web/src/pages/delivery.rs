@@ -63,7 +63,7 @@ pub(super) async fn page(request: &AuthorizedRequest) -> Result<Page> {
 
 fn why(request: &AuthorizedRequest, found: &Explanation) -> Markup {
     let is_calm = match &found.why {
-        Why::Done { actions } => actions.is_empty(),
+        Why::Done => true,
         Why::Running {
             lease_until, since, ..
         } => *lease_until > found.read_at && since.is_none(),
@@ -145,7 +145,7 @@ fn others(request: &AuthorizedRequest, found: &Explanation, event: &EventView) -
             let id = DeliveryId::new(handler.clone(), event.id.clone());
             [
                 html! { a.name href=(request.to_delivery(&id)) { (handler) } },
-                if found.possibly_removed.contains(handler) {
+                if event.status_of(handler, &found.others).is_none() {
                     status_state(None)
                 } else {
                     delivery_state(found.others.iter().find(|other| other.id == id))

@@ -3,7 +3,7 @@
 use maud::{Markup, html};
 use relaybus::Result;
 use relaybus::admin::words::{number, shell_word, time};
-use relaybus::admin::{Action, DeliveryId, DeliveryStatus, Overview, Timeline, TimelineEvent};
+use relaybus::admin::{Action, DeliveryId, Overview, Timeline, TimelineEvent};
 use relaybus::clock::Timestamp;
 use relaybus::event::OrderingKey;
 
@@ -59,9 +59,6 @@ async fn scan(request: &AuthorizedRequest, key: &OrderingKey) -> Result<Timeline
 
 fn row(request: &AuthorizedRequest, one: &TimelineEvent, now: Timestamp) -> [Markup; 3] {
     let event = &one.event;
-    // An erasure deletes unhandled deliveries, which then look completed.
-    let is_certain =
-        |status: &DeliveryStatus| !one.is_erased || *status != DeliveryStatus::Completed;
     [
         html! {
             span.name { (short(&event.id, 60)) } @if one.is_erased { span.muted { " erased" } }
@@ -72,7 +69,7 @@ fn row(request: &AuthorizedRequest, one: &TimelineEvent, now: Timestamp) -> [Mar
             div.row {
                 @for (handler, status) in one.statuses() {
                     a.pill href=(request.to_delivery(&DeliveryId::new(handler.clone(), event.id.clone()))) {
-                        (handler) " " (status_state(Some(status).filter(is_certain)))
+                        (handler) " " (status_state(status))
                     }
                 }
             }

@@ -82,14 +82,14 @@ pub(crate) fn delivery_state(delivery: Option<&Delivery>) -> Markup {
     }
 }
 
-/// `None` stands for a delivery that an admin action may have removed.
+/// `None` stands for a delivery that was removed unhandled.
 pub(crate) fn status_state(status: Option<DeliveryStatus>) -> Markup {
     match status {
         Some(DeliveryStatus::Completed) => state(Mood::Well, "done"),
         Some(DeliveryStatus::Processing) => state(Mood::Well, "processing"),
         Some(DeliveryStatus::Pending) => state(Mood::Waiting, "pending"),
         Some(DeliveryStatus::Dead) => state(Mood::Dead, "dead"),
-        None => state(Mood::Troubled, "done or removed"),
+        None => state(Mood::Troubled, "removed"),
     }
 }
 

@@ -246,7 +246,7 @@ async fn a_key_leads_to_its_timeline_which_erases_it() {
     let erased: String = page(&router, "/api/v1/timeline?key=a1").await;
     assert_eq!(erased.matches(r#""isErased":true"#).count(), 3);
     let after: String = page(&router, "/timeline?key=a1").await;
-    assert_eq!(after.matches("done or removed").count(), 3);
+    assert_eq!(after.matches(">removed<").count(), 3);
     let other: String = page(&router, "/api/v1/timeline?key=a0").await;
     assert_eq!(other.matches(r#""isErased":false"#).count(), 3);
     let delivery: String = page(&router, "/delivery?id=ledger%23a1.1").await;

@@ -12,7 +12,7 @@ use super::action::Action;
 use super::handle::Admin;
 use super::next_change::{NOTHING, NextChange};
 use super::plan::Plan;
-use super::records::{ActionRecord, Progress, Stage, short_hash};
+use super::records::{ActionRecord, Progress, Stage};
 use super::selection::BATCH;
 use super::subscriptions::Retired;
 use crate::clock::Timestamp;
@@ -24,8 +24,6 @@ use crate::text::ascii_json;
 
 /// How many of a requeue's deliveries are listed in its audit log entry.
 pub(super) const TRIED: usize = 10;
-/// The audit log entry of a discard up to this size identifies its dead letters.
-const MAX_DISCARDS_RECORDED: u64 = 500;
 /// The maximum number of characters stored for an actor's name or a reason.
 const MAX_TEXT_CHARS: usize = 500;
 
@@ -187,7 +185,7 @@ impl Admin {
             }
             Action::Discard { selection } => {
                 let page = self.selected(&selection, progress.place.as_deref()).await?;
-                discard(progress, page)
+                Change::Discard(progress.select(page))
             }
             Action::RunNow { delivery } => self
                 .pending(&delivery)
@@ -304,7 +302,6 @@ impl Progress {
             selected: 0,
             last_due_at: None,
             tried: Vec::new(),
-            discarded: Vec::new(),
             stage: Stage::None,
             oldest_at: None,
             types: Vec::new(),
@@ -349,15 +346,6 @@ fn requeue(progress: &mut Progress, deliveries: Vec<Delivery>, spread: Duration)
         (delivery, due_at)
     });
     Change::Requeue(timed.collect())
-}
-
-fn discard(progress: &mut Progress, page: Page<Delivery>) -> Change {
-    let deliveries: Vec<Delivery> = progress.select(page);
-    if progress.planned <= MAX_DISCARDS_RECORDED {
-        let hashes = deliveries.iter().map(|one| short_hash(one.id.event_id()));
-        progress.discarded.extend(hashes);
-    }
-    Change::Discard(deliveries)
 }
 
 /// The delivery keeps its last error, so that it joins the matching error group.

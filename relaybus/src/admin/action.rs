@@ -4,7 +4,6 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use super::deliveries::EventView;
 use super::filters::{Filter, Retries, filter_of, has_message};
 use super::words::shell_word;
 use crate::clock::Timestamp;
@@ -468,14 +467,6 @@ impl DeadLetters {
             && *delivery.id.handler() == self.handler
             && self.event.iter().all(|id| id == delivery.id.event_id())
             && filter_of!(self).has(delivery)
-    }
-
-    /// Whether the selection could have matched a dead letter of this event, judging by the event alone.
-    pub(super) fn may_have_had(&self, event: &EventView) -> bool {
-        self.until.is_none_or(|until| event.stored_at <= until)
-            && (self.key.is_none() || self.key == event.key)
-            && self.event.iter().all(|id| *id == event.id)
-            && self.event_type.iter().all(|name| *name == event.event_type)
     }
 
     fn command(&self, name: &str) -> Command {

@@ -1,7 +1,7 @@
 //! Lists deliveries and reads events with their payloads. Every delivery and event that is returned to a caller
 //! passes through this module, which redacts it for the caller's access level.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::time::Duration;
 
 use serde::Serialize;
@@ -15,7 +15,9 @@ use crate::event::{EventId, EventType, OrderingKey};
 use crate::handler_id::HandlerId;
 use crate::redaction::Secrets;
 use crate::store::operate::bodies::{BYTES_AT_ONCE, EVENTS_AT_ONCE, each_event};
-use crate::store::operate::{Counting, Delivery, ErrorId, Listing, Page, StoredEvent, pattern_of};
+use crate::store::operate::{
+    Counting, Delivery, ErrorId, EventSearch, Listing, Page, StoredEvent, pattern_of,
+};
 use crate::store::{DeliveryId, DeliveryStatus, MAX_PAGE};
 use crate::trace::trace_context_of;
 
@@ -100,6 +102,9 @@ pub struct EventView {
     pub trace_id: Option<String>,
     /// All handlers for which a delivery of this event was created, whether or not they have handled it yet.
     pub handlers: Vec<HandlerId>,
+    /// The handlers whose delivery went unhandled: an admin action or the retention of dead letters deleted it. One that
+    /// is not in `handlers` has handed it over. Removals by releases before 0.13.0 are not known.
+    pub removed: Vec<HandlerId>,
     /// The event's headers. The map is empty if the caller's access level is below [`Level::Read`].
     pub headers: BTreeMap<String, String>,
     /// The JSON payload as it was published, except that redacted fields are replaced. `None` if the caller's access
@@ -110,6 +115,18 @@ pub struct EventView {
 }
 
 impl EventView {
+    /// Returns the status of the handler's delivery, or `None` if it was [removed](Self::removed). `present` has the event's
+    /// unfinished and dead deliveries. [`DeliveryStatus::Completed`] means that the handler has handled the event.
+    #[must_use]
+    pub fn status_of(&self, handler: &HandlerId, present: &[Delivery]) -> Option<DeliveryStatus> {
+        let is_own = |one: &&Delivery| one.id.handler() == handler && *one.id.event_id() == self.id;
+        match present.iter().find(is_own) {
+            Some(delivery) => Some(delivery.status),
+            None => (self.handlers.contains(handler) && !self.removed.contains(handler))
+                .then_some(DeliveryStatus::Completed),
+        }
+    }
+
     /// Drops the payload and the headers if a list must not hold them.
     pub(super) fn without_large_body(mut self) -> Self {
         let headers = self
@@ -341,10 +358,30 @@ impl Admin {
             causation_id: event.causation_id.as_deref().map(str::to_owned),
             trace_id: trace_context_of(&event.headers).map(|context| context.trace_id),
             handlers,
+            removed: removed(stored),
             headers: headers.unwrap_or_default(),
             payload: shown(event.payload.as_str()),
             payload_bytes: event.payload.as_str().len(),
         }
+    }
+
+    /// Reads the events' removals again. A caller that has read the deliveries after the events needs this, because a
+    /// delivery that was removed in between would look handled.
+    pub(super) async fn refresh_removals(&self, mut views: Vec<&mut EventView>) -> Result {
+        for views in views.chunks_mut(EVENTS_AT_ONCE) {
+            let ids = Vec::from_iter(views.iter().map(|view| view.id.clone()));
+            let stored = self
+                .store()
+                .events(EventSearch::Ids(&ids), MAX_PAGE)
+                .await?
+                .items;
+            for view in views {
+                if let Some(event) = stored.iter().find(|one| one.envelope.id == view.id) {
+                    view.removed = removed(event);
+                }
+            }
+        }
+        Ok(())
     }
 
     /// Returns an unfinished or dead delivery, without redaction.
@@ -408,4 +445,12 @@ pub(super) enum Source {
 /// How long a delivery has been due.
 pub(super) fn waited(due_at: Option<Timestamp>, now: Timestamp) -> Duration {
     due_at.map_or(Duration::ZERO, |due_at| now.since(due_at))
+}
+
+fn removed(event: &StoredEvent) -> Vec<HandlerId> {
+    let former = event
+        .handed_over
+        .iter()
+        .filter(|one| !event.handlers.contains(one));
+    Vec::from_iter(BTreeSet::from_iter(former.chain(&event.removed).cloned()))
 }

@@ -12,7 +12,6 @@ use super::action::Action;
 use super::deliveries::EventView;
 use super::handle::Admin;
 use super::problems::{HUNG_AFTER, has_crashed_workers};
-use super::records::ActionRecord;
 use super::why::Why;
 use super::workers::{Worker, claiming, owner, rejects, successor, unresponsive_owner};
 use crate::clock::Timestamp;
@@ -24,8 +23,6 @@ use crate::store::is_erased;
 use crate::store::operate::{Chain, Count, Delivery, Listing, Pause, PauseTarget, StoredEvent};
 use crate::store::{DeliveryId, DeliveryStatus, RateLimits};
 
-/// How many recent admin actions `explain` searches for one that may have removed the delivery.
-pub(super) const MAX_ACTIONS_SEARCHED: usize = 100;
 /// The maximum number of deliveries that are counted ahead of the explained one.
 const AHEAD: usize = 200;
 
@@ -55,9 +52,6 @@ pub struct Explanation {
     /// The deliveries of the same event to other handlers, if they are pending, being processed or dead-lettered.
     /// Completed deliveries are not listed.
     pub others: Vec<Delivery>,
-    /// The event's other handlers whose delivery is gone and may have been removed by one of the last 100 admin actions,
-    /// instead of being handled.
-    pub possibly_removed: Vec<HandlerId>,
     /// The handler's options, if a worker has reported them.
     pub policy: Option<HandlerPolicy>,
 }
@@ -73,8 +67,6 @@ struct Facts {
 impl Admin {
     /// Explains the state of a delivery, such as why it has not run yet. The result includes the event and
     /// suggested actions.
-    ///
-    /// A dead letter that retention has deleted is shown as done.
     ///
     /// # Errors
     /// Returns the store's error if a query fails.
@@ -100,25 +92,11 @@ impl Admin {
             .iter()
             .position(|one| one.id == *id)
             .map(|place| others.remove(place));
-        let is_gone = |handler: &&HandlerId| {
-            *handler != id.handler() && others.iter().all(|other| other.id.handler() != *handler)
-        };
-        let gone: Vec<&HandlerId> = event
-            .iter()
-            .flat_map(|event| &event.handlers)
-            .filter(is_gone)
-            .collect();
-        let mut actions: Vec<ActionRecord> = Vec::new();
-        if event.is_some() && (delivery.is_none() || !gone.is_empty()) {
-            actions = self.actions(None, MAX_ACTIONS_SEARCHED).await?;
-        }
-        let view: Option<EventView> = event.as_ref().map(|event| self.view_of(event));
-        let possibly_removed: Vec<HandlerId> = view
-            .as_ref()
-            .map_or_else(Vec::new, |event| removed(&gone, event, &actions));
+        let mut view: Option<EventView> = event.as_ref().map(|event| self.view_of(event));
+        self.refresh_removals(Vec::from_iter(&mut view)).await?;
         let (why, behind) = match (event.as_ref().zip(view.as_ref()), &delivery) {
             (None, _) => (Why::Unknown, Count::default()),
-            (Some((_, view)), None) => (why_absent(id.handler(), view, actions), Count::default()),
+            (Some((_, view)), None) => (why_absent(id.handler(), view), Count::default()),
             (Some((event, _)), Some(delivery)) => self.why_present(delivery, event, &facts).await?,
         };
         let (mut sentence, mut remedies) = (why.sentence(now), why.remedies(id));
@@ -153,7 +131,6 @@ impl Admin {
             behind,
             event: view,
             others,
-            possibly_removed,
             policy: facts.policy(id.handler()).cloned(),
         })
     }
@@ -293,50 +270,13 @@ fn may_rerun(why: &Why) -> bool {
     )
 }
 
-fn why_absent(handler: &HandlerId, event: &EventView, mut actions: Vec<ActionRecord>) -> Why {
-    actions.retain(|record| may_have_removed(record, handler, event));
-    if !event.handlers.contains(handler) && actions.is_empty() {
-        return Why::NotAddressed;
+fn why_absent(handler: &HandlerId, event: &EventView) -> Why {
+    match event.status_of(handler, &[]) {
+        Some(_) => Why::Done,
+        None if !event.removed.contains(handler) => Why::NotAddressed,
+        None if event.handlers.contains(handler) => Why::Removed,
+        None => Why::HandedOver,
     }
-    Why::Done { actions }
-}
-
-fn removed(gone: &[&HandlerId], event: &EventView, actions: &[ActionRecord]) -> Vec<HandlerId> {
-    let was_touched = |handler: &&HandlerId| {
-        actions
-            .iter()
-            .any(|record| may_have_removed(record, handler, event))
-    };
-    gone.iter().copied().filter(was_touched).cloned().collect()
-}
-
-pub(super) fn may_have_removed(
-    record: &ActionRecord,
-    handler: &HandlerId,
-    event: &EventView,
-) -> bool {
-    let is_addressed: bool = event.handlers.contains(handler);
-    let concerns_it: bool = match &record.action {
-        Action::Discard { selection } if is_addressed => {
-            selection.handler == *handler
-                && selection.may_have_had(event)
-                && record.may_have_discarded(&event.id)
-        }
-        Action::Unsubscribe {
-            handler: retired,
-            event_type,
-            discard: true,
-        } if is_addressed => {
-            retired == handler && event_type.iter().all(|name| *name == event.event_type)
-        }
-        Action::HandOver { from, to } if !is_addressed => {
-            from == handler && event.handlers.contains(to)
-        }
-        Action::Purge { dead, .. } => is_addressed && dead.is_some(),
-        Action::EraseKey { key } => is_addressed && event.key.as_ref() == Some(key),
-        _ => false,
-    };
-    concerns_it && record.count > 0 && record.updated_at >= event.stored_at
 }
 
 impl Facts {

@@ -6,10 +6,8 @@ use std::time::Duration;
 use serde::Serialize;
 
 use super::deliveries::{Deliveries, EventView};
-use super::explain::{MAX_ACTIONS_SEARCHED, may_have_removed};
 use super::handle::Admin;
 use super::names::{is_uuid, nearest, pasted, spellings};
-use super::records::ActionRecord;
 use super::selection::BATCH;
 use crate::clock::Timestamp;
 use crate::error::Result;
@@ -44,7 +42,7 @@ pub struct Found {
     /// whose ordering key, type, correlation id or causation id equals the text, and last those whose payload or headers
     /// contain it. These comparisons ignore case. Payloads of more than 20 KiB are searched, but not included.
     pub events: Vec<EventView>,
-    /// The status of the events' deliveries. A delivery that an admin action may have removed has no entry.
+    /// The status of the events' deliveries. A delivery that was [removed](EventView::removed) has no entry.
     pub statuses: BTreeMap<DeliveryId, DeliveryStatus>,
     /// The number of events that the search scanned for the text.
     pub searched: u64,
@@ -157,7 +155,7 @@ impl Admin {
         let by_id: Vec<EventId> = by_id.into_iter().map(|event| event.envelope.id).collect();
         let mut scan = Scan::resume(wanted, by_id, after)?;
         self.scan_events(&mut scan, &mut found).await?;
-        found.statuses = self.statuses(&found.events).await?;
+        found.statuses = self.statuses(&mut found.events).await?;
         Ok(found)
     }
 
@@ -222,28 +220,28 @@ impl Admin {
         self.store().events(search, EVENTS_AT_ONCE).await
     }
 
-    async fn statuses(&self, events: &[EventView]) -> Result<BTreeMap<DeliveryId, DeliveryStatus>> {
-        if events.is_empty() {
-            return Ok(BTreeMap::new());
+    async fn statuses(
+        &self,
+        events: &mut [EventView],
+    ) -> Result<BTreeMap<DeliveryId, DeliveryStatus>> {
+        let ids_of = |event: &EventView| {
+            let id = |handler| DeliveryId::new(handler, event.id.clone());
+            Vec::from_iter(event.handlers.iter().cloned().map(id))
+        };
+        let mut present: Vec<Delivery> = Vec::new();
+        for ids in Vec::from_iter(events.iter().flat_map(ids_of)).chunks(BATCH) {
+            present.extend(self.store().locate_deliveries(ids).await?);
         }
-        let actions: Vec<ActionRecord> = self.actions(None, MAX_ACTIONS_SEARCHED).await?;
+        self.refresh_removals(events.iter_mut().collect()).await?;
         let mut statuses: BTreeMap<DeliveryId, DeliveryStatus> = BTreeMap::new();
-        let mut ids: Vec<DeliveryId> = Vec::new();
         for event in events {
-            for handler in &event.handlers {
-                let id = DeliveryId::new(handler.clone(), event.id.clone());
-                if !actions
-                    .iter()
-                    .any(|one| may_have_removed(one, handler, event))
-                {
-                    statuses.insert(id.clone(), DeliveryStatus::Completed);
-                }
-                ids.push(id);
+            for id in ids_of(event) {
+                statuses.extend(
+                    event
+                        .status_of(id.handler(), &present)
+                        .map(|status| (id, status)),
+                );
             }
-        }
-        for ids in ids.chunks(BATCH) {
-            let present: Vec<Delivery> = self.store().locate_deliveries(ids).await?;
-            statuses.extend(present.into_iter().map(|one| (one.id, one.status)));
         }
         Ok(statuses)
     }

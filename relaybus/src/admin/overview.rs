@@ -134,7 +134,7 @@ impl Admin {
         let dead_groups = answers(groups.collect()).await?.concat();
         let needs = self.needs_in(&scene, &handlers, &dead_groups).await?;
         let recurring: Vec<RecurringSchedule> = self.recurring_at(scene.now).await?;
-        let retention = self.retention_at(scene.now).await?;
+        let retention = self.retention_of(&scene.workers).await?;
         let alive = scene
             .workers
             .iter()

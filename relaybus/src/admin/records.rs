@@ -4,15 +4,16 @@ use serde::{Deserialize, Serialize};
 
 use super::access::Level;
 use super::action::{Action, to_type};
+use super::deliveries::EventView;
 use super::erase::Erasure;
 use super::handle::Admin;
 use super::words::{counted, number, time};
 use crate::clock::Timestamp;
 use crate::error::{Error, Result};
-use crate::event::{EventId, EventType};
+use crate::event::EventType;
 use crate::redaction::HIDDEN;
 use crate::store::operate::{Count, Delivery, Record};
-use crate::store::{DEFAULT_PAGE, DeliveryId, DeliveryStatus, MAX_PAGE, stable_hash};
+use crate::store::{DeliveryId, DeliveryStatus, MAX_PAGE};
 
 /// An entry in the audit log: an admin action that has finished or is partly done.
 #[doc(alias = "audit_log")]
@@ -57,14 +58,6 @@ pub struct ActionRecord {
     #[doc(hidden)]
     #[serde(skip)]
     pub plan: String,
-    /// The hashes of the event ids that a discard selected, if its entry has all of them.
-    #[serde(skip)]
-    discarded: Option<Vec<u32>>,
-}
-
-/// A collision only makes a handled delivery look as if it may have been discarded.
-pub(super) fn short_hash(event: &EventId) -> u32 {
-    stable_hash(event.as_str()) as u32
 }
 
 fn is_zero(number: &u64) -> bool {
@@ -79,11 +72,6 @@ impl ActionRecord {
     pub fn number_to_type(&self) -> Option<u64> {
         to_type(self.left_to_delete)
     }
-
-    pub(super) fn may_have_discarded(&self, event: &EventId) -> bool {
-        let discarded = self.discarded.as_ref();
-        discarded.is_none_or(|all| all.contains(&short_hash(event)))
-    }
 }
 
 /// Counts that show what has happened to a sample of requeued dead letters. The sample is the first ten dead letters
@@ -93,8 +81,7 @@ impl ActionRecord {
 pub struct Trial {
     /// The number of requeued deliveries that were handled successfully.
     pub handled: u64,
-    /// The number of requeued deliveries whose outcome is unknown. They are no longer in the store, either because
-    /// they were handled or because a later admin action removed them.
+    /// The number of requeued deliveries that were removed unhandled since, or whose event has been purged.
     pub gone: u64,
     /// The number of requeued deliveries that have not finished an attempt since they were requeued.
     pub waiting: u64,
@@ -117,7 +104,7 @@ impl std::fmt::Display for Trial {
             ": {done} done, {failed} failed again, {waiting} not finished yet"
         )?;
         if self.gone > 0 {
-            write!(f, ", {} done or removed by a later action", self.gone)?;
+            write!(f, ", {} removed or purged", self.gone)?;
         }
         Ok(())
     }
@@ -148,9 +135,6 @@ pub(crate) struct Progress {
     pub(crate) selected: u64,
     pub(crate) last_due_at: Option<Timestamp>,
     pub(crate) tried: Vec<DeliveryId>,
-    /// The hashes of the event ids that a discard has selected. A large discard keeps none.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub(crate) discarded: Vec<u32>,
     #[serde(default)]
     pub(crate) stage: Stage,
     /// The event types that a backfill delivers.
@@ -254,7 +238,6 @@ impl Progress {
             is_finished: record.is_finished,
             tried: self.tried,
             plan: self.plan,
-            discarded: Some(self.discarded).filter(|all| all.len() as u64 == self.selected),
         }
     }
 
@@ -427,8 +410,6 @@ impl Admin {
     /// This method only reads from the store, so it is safe to cancel.
     pub async fn trial(&self, action: &ActionRecord) -> Result<Trial> {
         let mut trial = Trial::default();
-        let mut later = self.actions(None, DEFAULT_PAGE).await?;
-        later.retain(|other| other.number > action.number && other.count > 0);
         let has_failed_again = |delivery: &Delivery| match action.action {
             Action::RunRetries { .. } => delivery
                 .failures
@@ -437,19 +418,19 @@ impl Admin {
             _ => delivery.attempts > 0,
         };
         for id in &action.tried {
-            let is_doubtful = later.iter().any(|other| match &other.action {
-                Action::Discard { selection } => {
-                    selection.handler == *id.handler() && other.may_have_discarded(id.event_id())
+            let delivery: Option<Delivery> = self.located(id).await?;
+            let event: Option<EventView> = match delivery {
+                Some(_) => None,
+                None => self
+                    .events(std::slice::from_ref(id.event_id()))
+                    .await?
+                    .pop(),
+            };
+            match delivery {
+                None if event.is_some_and(|one| one.status_of(id.handler(), &[]).is_some()) => {
+                    trial.handled += 1
                 }
-                Action::HandOver { from, .. } => from == id.handler(),
-                Action::Unsubscribe { handler, .. } => handler == id.handler(),
-                Action::Purge { dead, .. } => dead.is_some(),
-                Action::EraseKey { .. } => true,
-                _ => false,
-            });
-            match self.located(id).await? {
-                None if is_doubtful => trial.gone += 1,
-                None => trial.handled += 1,
+                None => trial.gone += 1,
                 Some(delivery) if delivery.status == DeliveryStatus::Dead => trial.dead += 1,
                 Some(delivery) if has_failed_again(&delivery) => trial.failing += 1,
                 Some(_) => trial.waiting += 1,

@@ -49,19 +49,10 @@ pub struct TimelineEvent {
 }
 
 impl TimelineEvent {
-    /// Returns each of the event's handlers with the status of its delivery. A delivery that was discarded or
-    /// erased counts as completed.
-    pub fn statuses(&self) -> impl Iterator<Item = (&HandlerId, DeliveryStatus)> {
-        self.event.handlers.iter().map(|handler| {
-            let own = self
-                .deliveries
-                .iter()
-                .find(|one| one.id.handler() == handler);
-            (
-                handler,
-                own.map_or(DeliveryStatus::Completed, |one| one.status),
-            )
-        })
+    /// Returns each of the event's handlers with the status of its delivery, or `None` if that was removed unhandled.
+    pub fn statuses(&self) -> impl Iterator<Item = (&HandlerId, Option<DeliveryStatus>)> {
+        let status = |handler| (handler, self.event.status_of(handler, &self.deliveries));
+        self.event.handlers.iter().map(status)
     }
 }
 
@@ -135,6 +126,8 @@ impl Admin {
                 deliveries,
             });
         }
+        let views = shown.iter_mut().map(|one| &mut one.event);
+        self.refresh_removals(views.collect()).await?;
         Ok(shown)
     }
 }

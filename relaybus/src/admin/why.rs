@@ -3,7 +3,6 @@
 use serde::Serialize;
 
 use super::action::{Action, DeadLetters};
-use super::records::ActionRecord;
 use super::words::{counted, span, time};
 use crate::clock::Timestamp;
 use crate::event::OrderingKey;
@@ -20,12 +19,12 @@ pub enum Why {
     Unknown,
     /// The event exists, but no delivery of it was created for this handler.
     NotAddressed,
-    /// The delivery no longer exists. It was handled, unless an admin action removed it or it was a dead letter
-    /// that retention deleted. Retention leaves no entry in the audit log.
-    Done {
-        /// The actions, out of the last 100, that may have removed the delivery.
-        actions: Vec<ActionRecord>,
-    },
+    /// The handler has handled the event.
+    Done,
+    /// The delivery was deleted unhandled, by an admin action or by the retention of dead letters.
+    Removed,
+    /// A hand-over has given the delivery to another handler.
+    HandedOver,
     /// The delivery is in the dead-letter queue.
     Dead {
         /// When the delivery was dead-lettered.
@@ -119,8 +118,9 @@ impl Why {
         match self {
             Self::Unknown => UNKNOWN.into(),
             Self::NotAddressed => NOT_ADDRESSED.into(),
-            Self::Done { actions } if actions.is_empty() => DONE.into(),
-            Self::Done { actions } => handled_or_removed(actions),
+            Self::Done => DONE.into(),
+            Self::Removed => REMOVED.into(),
+            Self::HandedOver => "The delivery was handed over to another handler".into(),
             Self::Dead { at, attempts } => {
                 let attempts = counted(Count::Exact((*attempts).into()), "attempt", "attempts");
                 let at = time(*at, now);
@@ -234,22 +234,14 @@ impl Why {
 
 const BEHIND: &str = "The delivery is waiting behind an earlier event with the same key";
 const NEXT: &str = "The delivery is due, and a worker will claim it shortly";
-const DONE: &str = "The delivery is done: it is neither waiting nor in the dead-letter queue";
+const DONE: &str = "The delivery is done: the handler has handled the event";
+const REMOVED: &str = "The delivery was removed without being handled, by an admin action or by the retention of dead letters";
 const UNKNOWN: &str =
     "No such event exists: it was rolled back or purged, or it is in another database";
 const NOT_ADDRESSED: &str = "The event was stored for other handlers only: the publisher did not know this handler, \
     or the handler id is misspelled";
 const LATE: &str = "The delivery is due, and a free worker should already have claimed it: if this persists \
     and the handler's queue makes no progress, it is a bug in relaybus";
-
-fn handled_or_removed(actions: &[ActionRecord]) -> String {
-    let numbers: Vec<_> = actions
-        .iter()
-        .map(|action| action.number.to_string())
-        .collect();
-    let numbers = numbers.join(" or ");
-    format!("The delivery was either handled or removed by admin action {numbers}")
-}
 
 fn rate_limited(limit: &RateLimit, now: Timestamp) -> String {
     let what = match &limit.tenant {

@@ -13,7 +13,7 @@ use super::reporter::{Reporter, current_reading};
 use super::supervise;
 use crate::clock::Timestamp;
 use crate::dispatch::Shared;
-use crate::engine::{DEFAULT_PURGE_BATCH, Engine, RENEWAL_INTERVAL, Retention};
+use crate::engine::{DEFAULT_PURGE_BATCH, Engine, Retention};
 use crate::error::Result;
 use crate::escaped::Escaped;
 use crate::observe::{BacklogRead, Interest, LongestAttempt, Stage, WorkerChecked};
@@ -67,12 +67,6 @@ pub(super) fn start(
         "retention cleanup task",
         Stage::Purge,
         move |engine| purge_regularly(engine, first_purge),
-    ));
-    tasks.push(supervise::spawn(
-        engine,
-        "retention renewal task",
-        Stage::Purge,
-        renew_regularly,
     ));
     tasks.push(supervise::spawn(
         engine,
@@ -151,19 +145,11 @@ async fn purge_regularly(engine: Arc<Engine>, first: Duration) {
 
 async fn purge_if_needed(engine: &Engine) -> Result {
     let now = engine.asked_now().await?;
-    let retention = engine.agreed_retention(now).await?;
+    let retention = engine.retention_of_purge().await?;
     if !retention.keeps_everything() {
         engine.purge(retention, now).await?;
     }
     Ok(())
-}
-
-/// A separate task, because a purge can take long, and its interval can be longer than a record stays renewed.
-async fn renew_regularly(engine: Arc<Engine>) {
-    loop {
-        engine.renew_retention().await;
-        engine.clock.sleep(RENEWAL_INTERVAL).await;
-    }
 }
 
 async fn erase_regularly(engine: Arc<Engine>) {
@@ -293,8 +279,7 @@ impl Engine {
     /// Deletes what is past its retention, in small store calls.
     pub(crate) async fn purge_expired(&self) -> Result<Purged> {
         let now = self.asked_now().await?;
-        self.renew_retention().await;
-        self.purge(self.agreed_retention(now).await?, now).await
+        self.purge(self.retention_of_purge().await?, now).await
     }
 
     async fn purge(&self, retention: Retention, now: Timestamp) -> Result<Purged> {

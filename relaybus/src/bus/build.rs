@@ -132,7 +132,7 @@ impl<S: EventStore> RelayBusBuilder<S> {
             tracer: self.tracer,
             sealer: self.sealer,
             finished_events: Default::default(),
-            retention: Default::default(),
+            has_recorded_retention: false.into(),
             middleware: self.middleware,
             dispatchers: dispatchers.clone(),
             wake_dispatchers: Arc::new(move || dispatchers.wake()),

@@ -6,7 +6,7 @@ use futures_util::future::BoxFuture;
 use serde_json::Value;
 
 use crate::clock::Timestamp;
-use crate::engine::Engine;
+use crate::engine::{Engine, Records};
 use crate::envelope::Envelope;
 use crate::error::Result;
 use crate::event::{EventId, EventType};
@@ -64,7 +64,11 @@ impl InboxMemory for Engine {
             .await?;
             // Read last, so that a purge during the lookup cannot make an event look missing.
             let now = self.asked_now().await?;
-            let horizon = self.agreed_retention(now).await?.completed_before(now);
+            // Another bus may keep less than this one.
+            let records: Records = Records::read(self.store.state()).await?;
+            let own = records.applied_to(self.options.retention.settings());
+            let horizon = [own, records.shortest_in_use()].map(|one| one.completed_before(now));
+            let horizon: Option<Timestamp> = horizon[0].max(horizon[1]);
             let presence =
                 |(place, (event, at)): (usize, &(Option<NewEvent>, Timestamp))| match event {
                     None => Presence::Ignored,

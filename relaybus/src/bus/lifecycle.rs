@@ -275,7 +275,7 @@ impl Lifecycle {
     pub(super) async fn prepare_manual_run(&self) -> Result<()> {
         let is_idle: bool = matches!(*self.lock(), State::Idle);
         if is_idle {
-            Box::pin(self.engine.renew_retention()).await;
+            Box::pin(self.engine.record_retention_once()).await;
         }
         let has_subscribed: bool = !is_idle && worker::subscribes_at_start(&self.engine);
         match &self.manual {

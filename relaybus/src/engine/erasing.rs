@@ -9,7 +9,7 @@ use std::sync::{Mutex, PoisonError};
 
 use tokio::sync::Notify;
 
-use super::{Engine, Retention};
+use super::{Engine, Records, Retention};
 use crate::error::Result;
 use crate::event::EventId;
 use crate::store::EraseRequest;
@@ -65,7 +65,8 @@ impl Engine {
         if events.is_empty() {
             return Ok(());
         }
-        let retention = self.agreed_retention(self.now()).await?;
+        let records: Records = Records::read(self.store.state()).await?;
+        let retention = records.applied_to(self.options.retention.settings());
         if !retention.erases() {
             return Ok(());
         }

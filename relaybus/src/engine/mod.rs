@@ -48,7 +48,7 @@ pub use options::{
 };
 pub(crate) use payload_keys::{MAX_WARNED_TYPES, implicit_key};
 pub(crate) use registration::{Given, Surroundings, assemble};
-pub(crate) use retention::{RENEWAL_INTERVAL, Records, Retention};
+pub(crate) use retention::{DEFAULTS, Records, Retention};
 pub(crate) use store_answers::StoreAnswers;
 pub(crate) use store_time::StoreTime;
 pub(crate) use subscribers::Known;
@@ -76,7 +76,6 @@ use crate::trace::Tracer;
 use crate::transport::Transport;
 use after_commit::CommitPolls;
 use erasing::FinishedEvents;
-use retention::RetentionState;
 use subscribers::Subscribers;
 use transaction_health::TransactionHealth;
 
@@ -100,7 +99,7 @@ pub(crate) struct Engine {
     pub(crate) tracer: Option<Arc<dyn Tracer>>,
     pub(crate) sealer: Option<Box<dyn Sealer>>,
     pub(crate) finished_events: FinishedEvents,
-    pub(crate) retention: RetentionState,
+    pub(crate) has_recorded_retention: AtomicBool,
     pub(crate) middleware: Option<Middleware>,
     /// Wakes the dispatchers of the running bus.
     pub(crate) dispatchers: Watchers,

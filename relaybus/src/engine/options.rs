@@ -352,12 +352,11 @@ pub enum RetainPayloads {
 
 /// How long the store keeps completed events and dead letters before the bus deletes them.
 ///
-/// The store records each option that a bus sets, and the longest recorded value applies to all buses. See
-/// [Retention](crate::docs::production#retention).
+/// A bus never deletes more than its own options or the defaults allow. The store records each option that a bus sets, and a
+/// longer recorded value makes every bus keep more. See [Retention](crate::docs::production#retention).
 ///
-/// A bus records its options when it starts, drains or purges, and renews the records every hour. Three hours after its
-/// last renewal, a record can still extend the default, but no longer shorten it. A store's first purge waits one
-/// `interval` after its first `start`, so that every bus can record its options. `purge_expired` does not wait.
+/// A bus records its options when it starts, drains or purges. A store's first purge waits one `interval` after its first
+/// `start`, so that every bus can record its options. `purge_expired` does not wait.
 ///
 /// The `completed` period can start up to about an hour after an event's last completion, or a minute on SQLite.
 #[doc(alias("cleanup", "ttl"))]
@@ -437,7 +436,7 @@ impl RetentionOptions {
     }
 
     /// The options that were set explicitly.
-    pub(super) fn settings(&self) -> impl Iterator<Item = Setting> {
+    pub(crate) fn settings(&self) -> impl Iterator<Item = Setting> {
         let settings = [
             self.completed.map(Setting::Completed),
             self.dead.map(Setting::Dead),

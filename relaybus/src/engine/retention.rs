@@ -1,17 +1,14 @@
-//! The retention that all buses of a store agree on.
+//! The retention that a bus applies: for each option, the longest of its own setting or the default, and every record.
 //!
-//! Each bus records its explicit settings among the store's reports, one record per option and value, and renews them
-//! while it runs. The report without a name holds the time of the last purge.
+//! Each bus records its explicit settings in the store's state, one record per option and value. The record without a
+//! name holds the time of the last purge.
 //!
-//! **A purge deletes nothing that a record keeps, if the record was stored before the purge began.** Every purge and
-//! every erasure therefore reads the records first, and fails if it cannot.
+//! **A record can only make a bus keep more.** A purge deletes nothing that a record keeps, if the record was stored
+//! before the purge began. Every purge and every erasure therefore reads the records first, and fails if it cannot.
 //!
 //! - Buses write the same record only if they have the same setting, so no write replaces another bus's setting.
-//! - A bus includes its own settings even if it could not record them.
 //! - The first `start` counts as a purge, which gives the other buses one interval to record their settings.
 
-use std::sync::Mutex;
-use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
@@ -20,15 +17,15 @@ use super::options::{DEFAULT_RETENTION, RetainPayloads};
 use crate::clock::Timestamp;
 use crate::duration::in_one_unit;
 use crate::error::Result;
-use crate::reports::HOUR;
 use crate::store::{StateKind, StateStore};
 
-/// How often a running bus renews its records.
-pub(crate) const RENEWAL_INTERVAL: Duration = HOUR;
-/// A record can shorten the default only for this long after its last renewal.
-const RENEWED_FOR: Duration = HOUR.saturating_mul(3);
-/// The name of the report that holds the time of the last purge.
+/// The name of the record that holds the time of the last purge.
 pub(super) const LAST_PURGE: &str = "";
+pub(crate) const DEFAULTS: Retention = Retention([
+    Setting::Completed(DEFAULT_RETENTION),
+    Setting::Dead(Duration::MAX),
+    Setting::Payloads(RetainPayloads::All),
+]);
 
 /// The explicit value of one retention option. `Duration::MAX` means forever.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -74,7 +71,7 @@ impl Setting {
     }
 }
 
-/// A setting, and the bus that recorded it last.
+/// A setting, and the bus that recorded it last. Release 0.12.0 ignores a short setting that it has not renewed.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct Record {
@@ -103,23 +100,15 @@ impl Records {
         Ok(records)
     }
 
-    /// The longest value of each option. The default competes too, unless a renewed record has that option.
-    pub(crate) fn agreed(&self, now: Timestamp) -> Retention {
-        let defaults = [
-            Setting::Completed(DEFAULT_RETENTION),
-            Setting::Dead(Duration::MAX),
-            Setting::Payloads(RetainPayloads::All),
-        ];
-        Retention(defaults.map(|default| {
-            let records = (self.all.iter()).filter(|one| one.setting.is_same_option(default));
-            let is_renewed =
-                (records.clone()).any(|one| is_within(RENEWED_FOR, one.renewed_at, now));
-            let settings = records.map(|one| one.setting);
-            settings
-                .chain((!is_renewed).then_some(default))
-                .max_by_key(|setting| setting.length())
-                .unwrap_or(default)
-        }))
+    /// The least that any bus keeps: the longest recorded value of each option, or else its default.
+    pub(crate) fn shortest_in_use(&self) -> Retention {
+        DEFAULTS.with(self.all.iter().map(|one| one.setting))
+    }
+
+    /// The retention of a bus with the settings `own`.
+    pub(crate) fn applied_to(&self, own: impl Iterator<Item = Setting>) -> Retention {
+        let own = DEFAULTS.with(own).0.into_iter();
+        DEFAULTS.with(own.chain(self.all.iter().map(|one| one.setting)))
     }
 }
 
@@ -133,6 +122,23 @@ pub(super) fn is_within(period: Duration, at: Timestamp, now: Timestamp) -> bool
 pub(crate) struct Retention([Setting; 3]);
 
 impl Retention {
+    /// Replaces each option that `settings` has with its longest value there.
+    fn with(self, settings: impl Iterator<Item = Setting>) -> Self {
+        let settings: Vec<Setting> = settings.collect();
+        Self(self.0.map(|former| {
+            let same = settings
+                .iter()
+                .copied()
+                .filter(|one| one.is_same_option(former));
+            same.max_by_key(|one| one.length()).unwrap_or(former)
+        }))
+    }
+
+    /// Whether `setting` keeps less than this does.
+    pub(crate) fn exceeds(self, setting: Setting) -> bool {
+        self.instead_of(setting).length() > setting.length()
+    }
+
     pub(crate) fn completed_before(self, now: Timestamp) -> Option<Timestamp> {
         expired_before(self.0[0], now)
     }
@@ -166,13 +172,4 @@ impl Retention {
 
 fn expired_before(setting: Setting, now: Timestamp) -> Option<Timestamp> {
     (setting.length() != Duration::MAX).then(|| now.before(setting.length()))
-}
-
-/// What a bus remembers of the records.
-#[derive(Debug, Default)]
-pub(crate) struct RetentionState {
-    /// Whether the records asked for erasing when this bus last read them.
-    pub(super) erases: AtomicBool,
-    /// When this bus last renewed its records, in monotonic time.
-    pub(super) renewed_at: Mutex<Option<Duration>>,
 }

@@ -3,12 +3,11 @@
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
-use super::retention::{LAST_PURGE, RENEWAL_INTERVAL, Record, Records, Retention, is_within};
+use super::retention::{LAST_PURGE, Record, Records, Retention, is_within};
 use super::{Engine, RetainPayloads};
 use crate::clock::Timestamp;
 use crate::error::Result;
 use crate::escaped::Escaped;
-use crate::panics::lock;
 use crate::store::StateKind;
 use crate::store::operate::Existing;
 
@@ -16,26 +15,20 @@ impl Engine {
     /// Whether this bus collects the events that it finishes, in order to erase them.
     pub(crate) fn erases_payloads(&self) -> bool {
         let own = self.options.retention.payloads;
-        own.is_some_and(|keep| keep != RetainPayloads::All) || self.retention.erases.load(Relaxed)
+        own.is_some_and(|keep| keep != RetainPayloads::All)
     }
 
     /// Records the settings that the store lacks, and returns the time until the first purge. No error fails `start`,
     /// because a role that only publishes has no access to the records.
     pub(crate) async fn announce_retention(&self) -> Duration {
         let (now, interval) = (self.now(), self.options.retention.interval);
-        let store = self.store.state();
-        let mut records = match Records::read(store).await {
-            Ok(records) => records,
-            Err(_) => {
-                self.renew_retention().await;
-                return interval;
-            }
+        let read: Result<Records> = Records::read(self.store.state()).await;
+        self.record_retention(read.as_ref().unwrap_or(&Records::default()))
+            .await;
+        let Ok(records) = read else {
+            return interval;
         };
-        let is_recorded = |own| records.all.iter().any(|one| one.setting == own);
-        if !self.options.retention.settings().all(is_recorded) {
-            self.renew_retention().await;
-        }
-        let agreed = self.agree(&mut records, now);
+        let agreed: Retention = records.applied_to(self.options.retention.settings());
         for own in self.options.retention.settings() {
             if !agreed.includes(own) {
                 let (setting, longer) = (own.name(), agreed.instead_of(own).name());
@@ -52,37 +45,18 @@ impl Engine {
         }
     }
 
-    /// Writes this bus's records, at most twice per [`RENEWAL_INTERVAL`].
-    pub(crate) async fn renew_retention(&self) {
-        let (store, monotonic) = (self.store.state(), self.clock.monotonic());
-        let last = *lock(&self.retention.renewed_at);
-        if last.is_some_and(|at| monotonic.saturating_sub(at) < RENEWAL_INTERVAL / 2) {
-            return;
-        }
-        if self.options.retention.settings().next().is_none() {
-            return;
-        }
-        let written = async {
-            for one in Vec::from_iter(self.own_records(self.asked_now().await?)) {
-                let name: String = one.setting.name();
-                store
-                    .save(StateKind::Retention, &name, &one, Existing::Replace)
-                    .await?;
-            }
-            Result::<()>::Ok(())
-        };
-        match written.await {
-            Ok(()) => *lock(&self.retention.renewed_at) = Some(monotonic),
-            Err(error) => {
-                tracing::warn!(error = %Escaped(&error), "could not record this bus's retention, so other buses may purge earlier: let its role write the reports, or set the retention on a worker instead");
-            }
+    /// Records the settings of a bus that has not started, unless an earlier call has.
+    pub(crate) async fn record_retention_once(&self) {
+        if !self.has_recorded_retention.load(Relaxed) {
+            self.record_retention(&Records::default()).await;
         }
     }
 
-    /// Reads the retention that applies now.
-    pub(crate) async fn agreed_retention(&self, now: Timestamp) -> Result<Retention> {
-        let mut records = Records::read(self.store.state()).await?;
-        Ok(self.agree(&mut records, now))
+    /// Reads the retention of a purge, and records again what an operator or a restore has removed.
+    pub(crate) async fn retention_of_purge(&self) -> Result<Retention> {
+        let records: Records = Records::read(self.store.state()).await?;
+        self.record_retention(&records).await;
+        Ok(records.applied_to(self.options.retention.settings()))
     }
 
     /// Ignores an error, which only makes the next `start` purge early.
@@ -95,21 +69,31 @@ impl Engine {
         );
     }
 
-    fn agree(&self, records: &mut Records, now: Timestamp) -> Retention {
-        records.all.extend(self.own_records(now));
-        let agreed = records.agreed(now);
-        self.retention.erases.store(agreed.erases(), Relaxed);
-        agreed
-    }
-
-    fn own_records(&self, now: Timestamp) -> impl Iterator<Item = Record> {
-        self.options
-            .retention
-            .settings()
-            .map(move |setting| Record {
-                setting,
-                service: self.options.source.to_string(),
-                renewed_at: now,
-            })
+    /// Writes the settings that `records` lacks.
+    async fn record_retention(&self, records: &Records) {
+        let written = async {
+            for setting in Vec::from_iter(self.options.retention.settings()) {
+                if records.all.iter().all(|one| one.setting != setting) {
+                    let (service, renewed_at) =
+                        (self.options.source.to_string(), self.asked_now().await?);
+                    let record = Record {
+                        setting,
+                        service,
+                        renewed_at,
+                    };
+                    let (store, name) = (self.store.state(), setting.name());
+                    store
+                        .save(StateKind::Retention, &name, &record, Existing::Replace)
+                        .await?;
+                }
+            }
+            Result::<()>::Ok(())
+        };
+        match written.await {
+            Ok(()) => self.has_recorded_retention.store(true, Relaxed),
+            Err(error) => {
+                tracing::warn!(error = %Escaped(&error), "could not record this bus's retention, so other buses may purge earlier: let its role write the reports, or set the retention on a worker instead");
+            }
+        }
     }
 }

@@ -179,11 +179,16 @@ impl State {
 
     fn purge_delivery(&mut self, place: Place, purged: &mut Purged) {
         match self.delivery(place).map(|(_, delivery)| delivery.status) {
-            Some(Status::Dead { .. }) => purged.dead += 1,
-            Some(Status::Completed { .. }) => purged.records += 1,
-            Some(Status::Pending | Status::Processing { .. }) | None => return,
+            Some(Status::Dead { .. }) => {
+                purged.dead += 1;
+                self.remove_unhandled(place);
+            }
+            Some(Status::Completed { .. }) => {
+                purged.records += 1;
+                self.set_status(place, None, |_| {});
+            }
+            Some(Status::Pending | Status::Processing { .. }) | None => {}
         }
-        self.set_status(place, None, |_| {});
     }
 }
 

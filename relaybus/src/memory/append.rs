@@ -84,6 +84,8 @@ impl State {
             due_at: staged.due_at,
             completed_at: None,
             handlers: SmallVec::new(),
+            removed: Vec::new(),
+            handed_over: Vec::new(),
             deliveries: SmallVec::new(),
         };
         self.events.insert(self.last_position, row);

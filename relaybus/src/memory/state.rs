@@ -82,6 +82,8 @@ pub(super) struct EventRow {
     pub(super) completed_at: Option<Timestamp>,
     /// The queues of every handler the event ever had a delivery for. It outlives the deliveries.
     pub(super) handlers: SmallVec<usize, 2>,
+    pub(super) removed: Vec<usize>,
+    pub(super) handed_over: Vec<usize>,
     pub(super) deliveries: SmallVec<Delivery, 1>,
 }
 

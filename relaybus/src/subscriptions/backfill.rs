@@ -229,7 +229,7 @@ impl Admin {
         let is_earlier = |since: Timestamp, kept: Timestamp| kept.since(since).as_secs() >= 60;
         let kept_since = Records::read(self.store.state())
             .await?
-            .agreed(plan.at)
+            .shortest_in_use()
             .completed_before(plan.at);
         if let Some(kept_since) =
             kept_since.filter(|kept| since.is_none_or(|since| is_earlier(since, *kept)))

@@ -25,6 +25,7 @@ mod poison;
 mod positions;
 mod processes;
 mod recurring;
+mod removals;
 mod retention;
 mod scheduling;
 mod simulated;
@@ -137,7 +138,11 @@ macro_rules! on {
             recurring::a_rejected_tick_does_not_block_the_later_ones
             positions::a_transport_finds_its_positions_and_the_events_that_the_inbox_lacks
             retention::no_bus_purges_what_another_keeps_until_its_record_is_cleared
-            retention::only_a_renewed_record_shortens_the_default_retention
+            retention::no_bus_deletes_more_because_of_another_bus
+            retention::status_names_a_worker_that_lacks_a_shorter_retention
+            removals::done_means_handled_in_every_view
+            removals::no_action_loses_or_repeats_a_running_or_waiting_claim
+            removals::no_action_loses_or_repeats_the_claim_of_a_dead_worker
             retention::a_brief_process_purges_when_a_purge_is_overdue
             sources::a_route_sends_unnamed_events_under_its_own_source
             sources::naming_a_source_makes_no_old_id_new

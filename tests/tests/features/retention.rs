@@ -114,7 +114,7 @@ pub(crate) async fn no_bus_purges_what_another_keeps_until_its_record_is_cleared
     assert_eq!(scene.purge(DAY * 30, unset()).await, (4, 0));
 }
 
-pub(crate) async fn only_a_renewed_record_shortens_the_default_retention(database: &TestDatabase) {
+pub(crate) async fn no_bus_deletes_more_because_of_another_bus(database: &TestDatabase) {
     let scene = Scene::new(database).await;
     let brief = || {
         unset()
@@ -122,12 +122,11 @@ pub(crate) async fn only_a_renewed_record_shortens_the_default_retention(databas
             .dead("1d")
             .payloads(RetainPayloads::None)
     };
-    scene.start_and_stop(Duration::ZERO, brief()).await;
+    scene.start_and_stop(DAY * 3, brief()).await;
     assert_eq!(scene.purge(DAY * 3, unset()).await, (0, 0));
     assert!(!scene.payloads().await.contains(&ERASED_PAYLOAD.to_owned()));
 
-    scene.bus(DAY * 3, brief()).await.drain().await.unwrap();
-    let (events, dead) = scene.purge(DAY * 3, unset()).await;
+    let (events, dead) = scene.purge(DAY * 3, brief()).await;
     assert!(events >= 4 && dead == 2, "{events}, {dead}");
     assert!(
         scene
@@ -149,4 +148,33 @@ pub(crate) async fn a_brief_process_purges_when_a_purge_is_overdue(database: &Te
     })
     .await;
     bus.stop().await.unwrap();
+}
+
+pub(crate) async fn status_names_a_worker_that_lacks_a_shorter_retention(database: &TestDatabase) {
+    let mut workers: Vec<RelayBus> = Vec::new();
+    for (source, retention) in [
+        ("brief", unset().dead("1d").completed("30d")),
+        ("plain", unset()),
+    ] {
+        let builder = RelayBus::builder(database.open().await).source(source);
+        let handler = Handler::new(source, |_: Envelope<Opened>, _| async {});
+        workers.push(
+            builder
+                .retention(retention)
+                .handler(handler)
+                .build()
+                .unwrap(),
+        );
+        workers.last().unwrap().start().await.unwrap();
+    }
+    let admin = workers[0].admin();
+    until("status names the worker", async || {
+        let records = admin.overview().await.unwrap().retention;
+        let lacking = records.into_iter().map(|one| Vec::from_iter(one.lacking));
+        lacking.eq([vec![], vec!["plain"]])
+    })
+    .await;
+    for worker in workers {
+        worker.stop().await.unwrap();
+    }
 }

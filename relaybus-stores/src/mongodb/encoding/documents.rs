@@ -14,6 +14,7 @@
 //! | `da` | event | the due time, if the event was published with a delay |
 //! | `p`, `hd` | event | payload and headers as JSON text, which preserves every byte |
 //! | `hs` | event | every handler that ever had a delivery of it, unless that was reassigned by a hand-over |
+//! | `rm`, `ho` | event | the handlers whose deliveries were removed unhandled; those that were handed over |
 //! | `g` | event | the number of hand-overs (reassignments of a delivery to another handler) |
 //! | `h` | delivery | the handler; removed on completion, unless the completion history is kept |
 //! | `l` | delivery | the bucket, while the delivery is pending or processing |
@@ -161,6 +162,8 @@ pub(crate) struct Row {
     pub(crate) stored_at: Option<Timestamp>,
     pub(crate) delayed_until: Option<Timestamp>,
     pub(crate) handlers: Vec<HandlerId>,
+    pub(crate) removed: Vec<HandlerId>,
+    pub(crate) handed_over: Vec<HandlerId>,
     pub(crate) hand_overs: Option<i64>,
     pub(crate) handler: Option<HandlerId>,
     pub(crate) bucket: Option<u8>,
@@ -207,6 +210,8 @@ impl Row {
                 "p" => row.payload = value.as_str().map(RawPayload::stored),
                 "hd" => row.headers = text(),
                 "hs" => row.handlers = handlers_in(value),
+                "rm" => row.removed = handlers_in(value),
+                "ho" => row.handed_over = handlers_in(value),
                 "g" => row.hand_overs = number(value),
                 "h" => row.handler = text().map(HandlerId::stored),
                 "l" => row.bucket = number(value),

@@ -17,9 +17,10 @@ use super::Operator;
 use crate::mongodb::connection::commands::{Commands, id_parts};
 use crate::mongodb::dispatch::settle::dead_letter_update;
 use crate::mongodb::encoding::documents::{
-    Row, bucket_of, due_field, event_id, lane, queue_fields, separate_id, without_delivery,
+    Row, bucket_of, due_field, event_id, lane, queue_fields, separate_id,
 };
 use crate::mongodb::error::malformed;
+use crate::mongodb::retention::removal::remove_unhandled;
 
 impl Operator {
     pub(super) async fn requeue(
@@ -48,7 +49,7 @@ impl Operator {
     ) -> Result<usize> {
         let found = self.unchanged(commands, deliveries.iter().collect());
         let rows = found.await?.into_iter().flatten().filter(has_status);
-        remove(commands, rows.collect()).await
+        remove_unhandled(commands, rows.collect()).await
     }
 
     pub(super) async fn run_now(
@@ -204,24 +205,6 @@ fn requeue_update(event: &EventId, row: &Row, due_at: Timestamp, now: Timestamp)
         unset.insert("y", 1);
     }
     doc! { "$set": pending, "$unset": unset, "$inc": { "c": 1_i64 } }
-}
-
-/// Deletes deliveries but keeps their events. If a delivery has its own document, that document is deleted. If it is
-/// embedded in its event's document, only the delivery's fields are removed.
-pub(super) async fn remove(commands: &mut Commands<'_>, rows: Vec<Row>) -> Result<usize> {
-    let filters = |rows: Vec<Row>| -> Vec<Document> {
-        let parts = id_parts(rows.into_iter().map(|row| row.id).collect());
-        parts
-            .into_iter()
-            .map(|ids| doc! { "_id": { "$in": ids } })
-            .collect()
-    };
-    let (separate, events) = rows.into_iter().partition(Row::is_separate);
-    let changes = filters(events)
-        .into_iter()
-        .map(|filter| (filter, without_delivery()))
-        .collect();
-    Ok(commands.update(changes).await? + commands.delete(filters(separate)).await?)
 }
 
 /// Builds the document for a delivery of `event` to `handler` that is stored separately from the event. It has the

@@ -146,5 +146,7 @@ pub(super) fn stored_event(row: &mut Row) -> Option<StoredEvent> {
         envelope: row.take_event()?,
         stored_at: row.stored_at?,
         handlers: std::mem::take(&mut row.handlers),
+        removed: std::mem::take(&mut row.removed),
+        handed_over: std::mem::take(&mut row.handed_over),
     })
 }

@@ -20,11 +20,12 @@ use relaybus::Result;
 use relaybus::registry::HandlerId;
 
 use super::Operator;
-use super::changes::{copy_for, remove};
+use super::changes::copy_for;
 use crate::mongodb::connection::commands::Commands;
 use crate::mongodb::dispatch::lease::document::bucket_id;
 use crate::mongodb::encoding::documents::{BUCKETS, Row, event_id, separate_id};
 use crate::mongodb::error::malformed;
+use crate::mongodb::retention::removal::remove;
 
 impl Operator {
     /// Reassigns up to `limit` deliveries from the handler `from` to `to`, and returns how many it removed from `from`,
@@ -142,5 +143,5 @@ impl Operator {
 fn hand_over_update(event: &Row, from: &HandlerId, to: &HandlerId) -> Document {
     let others = event.handlers.iter().filter(|id| ![from, to].contains(id));
     let handlers: Vec<&str> = others.chain([to]).map(HandlerId::as_str).collect();
-    doc! { "$set": { "hs": handlers }, "$inc": { "g": 1_i64 } }
+    doc! { "$set": { "hs": handlers }, "$addToSet": { "ho": from.as_str() }, "$inc": { "g": 1_i64 } }
 }

@@ -2,6 +2,7 @@
 
 mod erase;
 pub(super) mod purge;
+pub(super) mod removal;
 
 use std::sync::{Arc, Mutex};
 
@@ -11,20 +12,23 @@ use relaybus::store::{EraseRequest, PurgeRequest, Purged, RetentionStore};
 
 use super::connection::lock;
 use super::db::Db;
+use super::transaction::Transactions;
 
 /// Purges and erases finished events.
 #[derive(Debug)]
 pub(crate) struct Retention {
     db: Arc<Db>,
+    transactions: Arc<Transactions>,
     /// Where an unfinished purge of old events resumes: the storage time and the position (the number that orders
     /// stored events) of the last event that it examined.
     purge_cursor: Mutex<Option<(i64, i64)>>,
 }
 
 impl Retention {
-    pub(crate) fn new(db: Arc<Db>) -> Self {
+    pub(crate) fn new(db: Arc<Db>, transactions: Arc<Transactions>) -> Self {
         Self {
             db,
+            transactions,
             purge_cursor: Mutex::default(),
         }
     }

@@ -9,7 +9,7 @@
 //!   the delete also compares.
 //! - *Another purge deletes the event first, and its id is published again.* The delete repeats the age condition, so
 //!   it does not match the new event.
-//! - *A dead letter is concurrently requeued.* The delete matches it only while it is dead and not parked.
+//! - *A dead letter is concurrently requeued.* Dead letters are deleted in a transaction, which then conflicts.
 //! - *A step is interrupted.* Completed deliveries are deleted before their event, so a later step finds the event
 //!   again.
 
@@ -17,13 +17,17 @@ use std::collections::{BTreeMap, HashSet};
 use std::time::Duration;
 
 use mongodb::bson::{Bson, doc};
-use relaybus::store::{PurgeRequest, Purged};
+use relaybus::store::{PurgeRequest, Purged, StoreTransaction};
 use relaybus::{Result, clock::Timestamp};
 
 use super::Retention;
+use super::removal::remove_unhandled;
 use crate::mongodb::connection::commands::{Commands, id_parts, rows};
 use crate::mongodb::connection::lock;
-use crate::mongodb::encoding::documents::{Row, long, separate_id, without_delivery};
+use crate::mongodb::connection::server::TIMEOUT;
+use crate::mongodb::encoding::documents::{Row, long, separate_id};
+use crate::mongodb::error::can_retry_transaction;
+use crate::mongodb::transaction::Backoff;
 
 /// Where a purge resumes: the storage time and the position (the number that orders stored events) of the last event
 /// that it examined. `None` starts from the oldest event.
@@ -39,10 +43,35 @@ pub(crate) const COMPLETION_SLACK: Duration = Duration::from_secs(3_600);
 
 impl Retention {
     pub(crate) async fn purge_once(&self, request: &PurgeRequest) -> Result<Purged> {
-        let (purged, cursor) = self
-            .purge_by(&mut self.db.connections.commands("purge"), request)
-            .await?;
-        *lock(&self.purge_cursor) = cursor;
+        let (mut of_dead, mut of_events) = (*request, *request);
+        (of_dead.completed_before, of_events.dead_before) = (None, None);
+        let (mut dead, mut backoff) = (Purged::default(), Backoff::new(TIMEOUT));
+        while of_dead.dead_before.is_some() {
+            match self.purge_in_transaction(&of_dead).await {
+                Err(error) if can_retry_transaction(&error) && backoff.wait_after(&error).await => {
+                }
+                result => (dead, of_dead.dead_before) = (result?, None),
+            }
+        }
+        if dead.more {
+            return Ok(dead);
+        }
+        let mut commands = self.db.connections.commands("purge");
+        let (mut purged, cursor) = self.purge_by(&mut commands, &of_events).await?;
+        self.set_cursor(cursor);
+        purged.dead = dead.dead;
+        Ok(purged)
+    }
+
+    async fn purge_in_transaction(&self, request: &PurgeRequest) -> Result<Purged> {
+        let mut transaction = self.transactions.begin_internal(None).await?;
+        let mut commands = self
+            .db
+            .connections
+            .commands("purge")
+            .inside(&mut transaction);
+        let (purged, _) = self.purge_by(&mut commands, request).await?;
+        transaction.commit().await?;
         Ok(purged)
     }
 
@@ -83,21 +112,12 @@ impl Retention {
         let query = self
             .db
             .connections
-            .query(doc! { "x": &old, "l": null })
+            .query(doc! { "x": old, "l": null })
             .top(limit, doc! { "x": 1 });
-        let only_ids = query.then(doc! { "$project": { "_id": 1 } });
+        let only_ids = query.then(doc! { "$project": { "_id": 1, "h": 1 } });
         let dead = rows(commands.fetch(vec![only_ids]).await?)?;
         purged.more = dead.len() == limit;
-        let (mut changes, mut deletes) = (Vec::new(), Vec::new());
-        for row in dead {
-            let filter = doc! { "_id": &row.id, "x": &old, "l": null };
-            if row.is_separate() {
-                deletes.push(filter);
-            } else {
-                changes.push((filter, without_delivery()));
-            }
-        }
-        purged.dead = (commands.update(changes).await? + commands.delete(deletes).await?) as u64;
+        purged.dead = remove_unhandled(commands, dead).await? as u64;
         Ok(())
     }
 

@@ -97,11 +97,15 @@ fn upper_bound(cursor: Option<&str>) -> Result<Vec<u8>> {
 /// Decodes a row into the stored id and the event. The event is `None` if another program wrote a row that cannot be
 /// decoded.
 fn read(row: &PgRow) -> sqlx::Result<(Vec<u8>, Option<StoredEvent>)> {
-    let handlers = rows::handlers(row)?;
+    let list = |column: &str| rows::handlers(row, column);
+    let (handlers, removed, handed_over) =
+        (list("handlers")?, list("removed")?, list("handed_over")?);
     let event = envelope(row, 0).map(|(envelope, stored_at)| StoredEvent {
         envelope,
         stored_at,
         handlers,
+        removed,
+        handed_over,
     });
     Ok((row.try_get("id")?, event.ok()))
 }

@@ -44,8 +44,8 @@ pub(super) fn delivery(row: &PgRow) -> sqlx::Result<Delivery> {
     Ok(delivery)
 }
 
-pub(super) fn handlers(row: &PgRow) -> sqlx::Result<Vec<HandlerId>> {
-    let names: Vec<String> = row.try_get("handlers")?;
+pub(super) fn handlers(row: &PgRow, column: &str) -> sqlx::Result<Vec<HandlerId>> {
+    let names: Vec<String> = row.try_get(column)?;
     Ok(names.into_iter().map(HandlerId::stored).collect())
 }
 

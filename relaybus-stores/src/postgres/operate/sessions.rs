@@ -34,7 +34,7 @@ pub(super) async fn list(
         }
         Ok(Session {
             owner: session_name(row.try_get("owner")?).to_owned(),
-            handlers: rows::handlers(row)?,
+            handlers: rows::handlers(row, "handlers")?,
             expires_at: Timestamp::from_micros(ends),
         })
     });

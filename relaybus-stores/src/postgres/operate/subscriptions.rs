@@ -243,7 +243,7 @@ fn summary(row: &PgRow) -> sqlx::Result<Option<EventSummary>> {
         EventId::stored(id),
         EventType::stored(row.try_get::<String, _>("type")?),
         decode::time(row, "created_at")?,
-        rows::handlers(row)?,
+        rows::handlers(row, "handlers")?,
         row.try_get("headers")?,
     )))
 }

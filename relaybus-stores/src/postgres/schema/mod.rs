@@ -279,9 +279,10 @@ pub(super) const REVISIONS: &[&[Step]] = &[
     &[
         // The publishing transaction, which a catch-up compares with its mark: see `sql/subscriptions.sql`. A default that
         // is set separately rewrites no row, and also serves the publishers of the previous release. An index would tax
-        // every event.
+        // every event. The arrays list the handlers whose deliveries went unhandled: see `record_removals`.
         Step::Alter(
-            "ALTER TABLE {events} ADD COLUMN IF NOT EXISTS xid xid8; ALTER TABLE {events} ALTER xid SET DEFAULT pg_current_xact_id()",
+            "ALTER TABLE {events} ADD COLUMN IF NOT EXISTS xid xid8, ADD COLUMN IF NOT EXISTS removed smallint[], \
+             ADD COLUMN IF NOT EXISTS handed_over smallint[]; ALTER TABLE {events} ALTER xid SET DEFAULT pg_current_xact_id()",
         ),
         Step::Alter("ALTER TABLE {subscriptions} ADD COLUMN IF NOT EXISTS details text"),
     ],

@@ -29,12 +29,16 @@ r AS (DELETE FROM {completed} WHERE event_id = ANY(ARRAY(SELECT id FROM e)) RETU
 SELECT (SELECT count(*) FROM e) AS events, {#history}(SELECT count(*) FROM r){/history}{^history}0::bigint{/history} AS records
 
 -- name: purge_dead
+-- It skips a dead letter whose event is locked, because a wait could deadlock with the application's transaction.
 -- binds: before limit
-DELETE FROM {deliveries} t USING (
+WITH gone AS (DELETE FROM {deliveries} t USING (
   SELECT ctid AS tid FROM {deliveries} d WHERE d.dead AND d.updated_at < :before AND d.parked IS NOT TRUE
+    AND (EXISTS (SELECT FROM {events} e WHERE e.id = d.event_id FOR NO KEY UPDATE SKIP LOCKED)
+      OR NOT EXISTS (SELECT FROM {events} e WHERE e.id = d.event_id OFFSET 0))
   ORDER BY d.updated_at, d.id LIMIT :limit FOR UPDATE SKIP LOCKED
 ) x
-WHERE t.ctid = x.tid AND t.dead RETURNING 1
+WHERE t.ctid = x.tid AND t.dead RETURNING t.event_id, t.handler
+){>record_removals}
 
 -- name: lock_unerased
 -- Locks those of the given events that still have their payloads, and skips rows that are already locked.

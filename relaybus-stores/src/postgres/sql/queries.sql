@@ -207,7 +207,9 @@ CASE WHEN {>is_small} THEN e.headers END AS headers, CASE WHEN {>is_small} THEN 
 
 -- name: stored_event
 SELECT e.id, e.created_at, e.occurred_at, e.type, e.source, e.key, e.correlation_id, e.causation_id, {>body},
-  ARRAY(SELECT h.name FROM unnest(e.handlers) AS n(id) CROSS JOIN LATERAL (SELECT name FROM {handlers} WHERE id = n.id OFFSET 0) h) AS handlers
+  ARRAY(SELECT h.name FROM unnest(e.handlers) AS n(id) CROSS JOIN LATERAL (SELECT name FROM {handlers} WHERE id = n.id OFFSET 0) h) AS handlers,
+  ARRAY(SELECT (SELECT name FROM {handlers} WHERE id = n.id) FROM unnest(e.removed) AS n(id)) AS removed,
+  ARRAY(SELECT (SELECT name FROM {handlers} WHERE id = n.id) FROM unnest(e.handed_over) AS n(id)) AS handed_over
 
 -- name: events_by_id
 -- binds: ids limit largest_body

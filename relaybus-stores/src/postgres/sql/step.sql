@@ -31,8 +31,16 @@ UPDATE {deliveries} t SET dead = false, attempts = 0, claims = t.claims + 1, err
 FROM found f WHERE t.ctid = f.tid AND t.claims = f.claims RETURNING 1
 
 -- name: discard_dead
-{>unchanged_dead}
-DELETE FROM {deliveries} t USING found f WHERE t.ctid = f.tid AND t.claims = f.claims RETURNING 1
+{>unchanged_dead}, gone AS (
+  DELETE FROM {deliveries} t USING found f WHERE t.ctid = f.tid AND t.claims = f.claims RETURNING t.event_id, t.handler
+){>record_removals}
+
+-- name: record_removals
+-- Ends a statement whose CTE `gone` deletes unhandled deliveries, and records their handlers with the events.
+, recorded AS (
+  UPDATE {events} e SET removed = e.removed || g.handlers, {>keep_own_xid}
+  FROM (SELECT event_id, array_agg(handler) AS handlers FROM gone GROUP BY event_id) g WHERE e.id = g.event_id
+) SELECT 1 FROM gone
 
 -- name: backfill_error_ids
 -- Stores the error fingerprints of dead letters that have none.
@@ -108,7 +116,8 @@ SELECT * FROM letters UNION ALL SELECT * FROM keyed UNION ALL SELECT * FROM unke
 WITH had AS MATERIALIZED (
   SELECT id FROM {events} WHERE id = ANY(:events::bytea[]) AND :to::smallint = ANY(handlers)
 ), remembered AS (
-  UPDATE {events} e SET handlers = array_remove(array_remove(handlers, :from::smallint), :to) || :to, {>keep_own_xid}
+  UPDATE {events} e SET handlers = array_remove(array_remove(handlers, :from::smallint), :to) || :to,
+    handed_over = array_append(handed_over, :from), {>keep_own_xid}
   WHERE id = ANY(:events)
 ), twice AS (
   DELETE FROM {deliveries} WHERE ctid = ANY(:at::tid[]) AND event_id = ANY(ARRAY(SELECT id FROM had))

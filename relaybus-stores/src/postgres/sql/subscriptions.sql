@@ -114,10 +114,11 @@ xid = CASE WHEN {>has_own_xid} THEN e.xid END
 
 -- name: discard_pending
 -- binds: handler due_times ids
-DELETE FROM {deliveries} WHERE ctid = ANY(ARRAY(
+WITH gone AS (DELETE FROM {deliveries} WHERE ctid = ANY(ARRAY(
   SELECT x.ctid FROM unnest(:due_times::timestamptz[], :ids::bigint[]) AS w(due_at, id) CROSS JOIN LATERAL (
     ({>pending_at_place} AND d.key IS NULL ORDER BY d.id) UNION ALL ({>pending_at_place} AND d.key IS NOT NULL ORDER BY d.id) LIMIT 1) x
-  WHERE w.id <> ALL(ARRAY(SELECT unnest(in_flight) FROM {sessions})))) RETURNING 1
+  WHERE w.id <> ALL(ARRAY(SELECT unnest(in_flight) FROM {sessions})))) RETURNING event_id, handler
+){>record_removals}
 
 -- name: pending_at_place
 SELECT d.ctid FROM {deliveries} d

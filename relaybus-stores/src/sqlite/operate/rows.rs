@@ -92,13 +92,15 @@ pub(super) fn stored_event(row: &SqliteRow) -> sqlx::Result<StoredEvent> {
     Ok(StoredEvent {
         envelope: event(row)?,
         stored_at: Timestamp::from_micros(row.try_get("created_at")?),
-        handlers: handlers(row)?,
+        handlers: handlers(row, "handlers")?,
+        removed: handlers(row, "removed")?,
+        handed_over: handlers(row, "handed_over")?,
     })
 }
 
-/// Decodes the column `handlers`, which has one handler id per line. Handler ids cannot contain control characters.
-pub(super) fn handlers(row: &SqliteRow) -> sqlx::Result<Vec<HandlerId>> {
-    let list: Option<&str> = row.try_get("handlers")?;
+/// Decodes a column that has one handler id per line. Handler ids cannot contain control characters.
+pub(super) fn handlers(row: &SqliteRow, column: &str) -> sqlx::Result<Vec<HandlerId>> {
+    let list: Option<&str> = row.try_get(column)?;
     let ids = list.unwrap_or_default().lines();
     Ok(ids.map(|id| HandlerId::stored(id.to_owned())).collect())
 }

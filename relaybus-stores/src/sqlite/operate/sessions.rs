@@ -30,7 +30,7 @@ pub(super) async fn sessions(
         let left = if has_ended { left.min(-1) } else { left };
         Ok(Session {
             owner: owner(name),
-            handlers: handlers(row)?,
+            handlers: handlers(row, "handlers")?,
             expires_at: Timestamp::from_micros(now.as_micros().saturating_add(left)),
         })
     };

@@ -88,11 +88,11 @@ async fn change(
             Change::Discard(letters) => {
                 let binds = dead_binds(letters.iter().map(|dead| (dead, now)));
                 parked::release(store, connection, letters.iter().collect()).await?;
-                (vec![Call::new(&sql.discard, binds)], 0..1)
+                (vec![Call::new(&sql.discard, binds)], 1..2)
             }
             Change::DiscardPending(deliveries) => {
                 let call = |one| Call::new(&sql.discard_pending, with_key(pending_binds(one), one));
-                (deliveries.iter().map(call).collect(), 0..2)
+                (deliveries.iter().map(call).collect(), 1..3)
             }
             Change::RunNow(delivery) => {
                 let binds = pending_binds(delivery).with("now", now.as_micros());

@@ -214,7 +214,7 @@ fn summary(row: &SqliteRow) -> sqlx::Result<Option<EventSummary>> {
         EventId::stored(id),
         EventType::stored(row.try_get::<String, _>("type")?),
         Timestamp::from_micros(row.try_get("created_at")?),
-        handlers(row)?,
+        handlers(row, "handlers")?,
         row.try_get("headers")?,
     )))
 }

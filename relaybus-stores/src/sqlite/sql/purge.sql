@@ -49,6 +49,7 @@ SELECT seq, handler FROM {dead} l WHERE died_at < :before AND NOT {>is_parked} O
 
 -- name: purge_dead
 DELETE FROM {dead} AS l WHERE seq = :seq AND handler = :handler AND died_at < :before AND NOT {>is_parked};
+UPDATE {events} SET removed = concat(removed, :handler, char(10)) WHERE seq = :seq AND changes() > 0;
 
 -- name: finished_events
 -- The events among `ids`, a JSON list of hexadecimal ids, whose payloads can be erased: they are not erased yet and

@@ -192,7 +192,7 @@ CASE WHEN octet_length(e.headers) + octet_length(e.payload) <= :largest_body THE
   CASE WHEN octet_length(e.headers) + octet_length(e.payload) <= :largest_body THEN e.payload ELSE '' END
 
 -- name: event
-e.id, e.created_at, e.occurred_at, e.type, e.source, e.key, e.correlation, e.causation, {>body}, e.seq,
+e.id, e.created_at, e.occurred_at, e.type, e.source, e.key, e.correlation, e.causation, {>body}, e.seq, e.removed, e.handed_over,
   (SELECT group_concat(value, char(10)) FROM json_each(e.handlers)) AS handlers
 
 -- name: events_by_id

@@ -7,11 +7,12 @@
 
 -- One row per event. `seq` follows commit order, because SQLite assigns the highest `seq` plus one under the write
 -- lock. A purge never deletes the row with the highest `seq`, so no number is reused. `unordered` is set if the event's
--- deliveries have no key until they join it (see `join_key`). `due_at` is set only for a delayed event.
+-- deliveries have no key until they join it (see `join_key`). `due_at` is set only for a delayed event. `removed` and
+-- `handed_over` list the handlers whose deliveries went unhandled, one per line.
 CREATE TABLE IF NOT EXISTS {events} (
   seq INTEGER PRIMARY KEY, id BLOB NOT NULL UNIQUE, created_at INTEGER NOT NULL, occurred_at INTEGER, type TEXT NOT NULL,
   source TEXT, key TEXT, correlation BLOB, causation BLOB, payload TEXT NOT NULL, headers TEXT NOT NULL,
-  handlers TEXT NOT NULL, unordered INTEGER, due_at INTEGER) STRICT;
+  handlers TEXT NOT NULL, unordered INTEGER, due_at INTEGER, removed TEXT, handed_over TEXT) STRICT;
 
 -- The deliveries that can be claimed, or are claimed (`session` is set): all deliveries without a key, and the head of
 -- each handler and key. `failures` is the failure history, as a JSON list of strings.

@@ -15,9 +15,14 @@ UPDATE {actions} SET steps = steps + 1, count = count + :hits, finished = :finis
 -- is requeued once.
 INSERT INTO {place} (handler, due_at, seq, claims, attempts, key, last_error, failures)
 SELECT d.handler, min(j.value ->> 3), d.seq, d.claims + 1, 0, d.key, d.last_error, d.failures FROM {>unchanged_dead} GROUP BY d.seq, d.handler;
-{>discard}
+{>delete_dead}
 
 -- name: discard
+UPDATE {events} SET removed = concat(removed, g.names) FROM (
+  SELECT d.seq, group_concat(d.handler || char(10), '') AS names FROM {>unchanged_dead} GROUP BY d.seq) g WHERE {events}.seq = g.seq;
+{>delete_dead}
+
+-- name: delete_dead
 DELETE FROM {dead} WHERE (seq, handler) IN (SELECT d.seq, d.handler FROM {>unchanged_dead});
 
 -- name: unchanged_dead
@@ -102,7 +107,8 @@ SELECT :to, l.due_at, l.seq, l.claims, l.attempts, l.key, l.last_error, l.failur
 SELECT :to, l.due_at, l.seq, l.claims, l.attempts, l.key, l.last_error, l.failures, l.died_at, l.error_id
 {/dead}FROM ({>rows_to_hand_over}) {>with_event} WHERE {>never_had_handler};
 UPDATE {events} SET handlers = json_insert(
-    (SELECT json_group_array(value) FROM json_each({events}.handlers) WHERE value NOT IN (:from, :to)), '$[#]', :to)
+    (SELECT json_group_array(value) FROM json_each({events}.handlers) WHERE value NOT IN (:from, :to)), '$[#]', :to),
+    handed_over = concat(handed_over, :from, char(10))
   WHERE seq IN (SELECT seq FROM ({>rows_to_hand_over}));
 {#heads}DELETE FROM {ready} WHERE (handler, due_at, seq) IN (SELECT handler, due_at, seq FROM ({>rows_to_hand_over})) RETURNING key;{/heads}
 {#followers}DELETE FROM {waiting} WHERE (handler, key, seq) IN (SELECT handler, key, seq FROM ({>rows_to_hand_over}));{/followers}

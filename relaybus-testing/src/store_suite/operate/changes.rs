@@ -5,8 +5,8 @@ use relaybus::store::operate::{Change, Delivery, Listing};
 use relaybus::store::{AppendOutcome, PurgeRequest, Settled, Settlement, Verdict};
 
 use super::desk::{
-    all_dead, delivery, dies_of, discard, give_up, key, keyed, kind, names, only, requeue, run_now,
-    sorted, step,
+    all_dead, delivery, dies_of, discard, give_up, hand_over, key, keyed, kind, names, only,
+    requeue, run_now, sorted, step,
 };
 use crate::store_suite::StoreFactory;
 use crate::store_suite::kit::{
@@ -89,6 +89,50 @@ pub async fn an_event_remembers_what_was_discarded_and_delivered<F: StoreFactory
         .await;
     assert_eq!(repeated, [AppendOutcome::Known { added: 0 }]);
     assert_eq!(rig.statistics(at(3)).await.dead, 0);
+    rig.close().await;
+}
+
+/// Checks that every removal of an unhandled delivery is recorded with its event, unlike a completion or a change that missed.
+pub async fn a_removal_is_recorded_with_its_event<F: StoreFactory>(f: &F) {
+    let rig = Rig::open(f).await;
+    let all = ["dead", "done", "missed", "old", "pending", "purged", "too"];
+    rig.append([event("e").key("k").to(&all)], at(0)).await;
+    let mut worker = rig.worker(&["done"], at(0)).await;
+    worker.drain(at(0)).await;
+    worker.close(at(0)).await;
+    for (name, now) in [
+        ("purged", at(1)),
+        ("dead", at(5)),
+        ("too", at(5)),
+        ("missed", at(5)),
+    ] {
+        let pending = rig.seen(name, "e").await;
+        rig.change(give_up(&pending), now).await;
+        assert_eq!(
+            rig.change(Change::DiscardPending(vec![pending]), now).await,
+            0
+        );
+    }
+    let outdated = rig.seen("missed", "e").await;
+    rig.change(requeue(&outdated, at(6)), at(6)).await;
+    let letters = vec![
+        rig.seen("dead", "e").await,
+        rig.seen("too", "e").await,
+        outdated,
+    ];
+    assert_eq!(rig.change(Change::Discard(letters), at(6)).await, 2);
+    let pending = vec![rig.seen("pending", "e").await];
+    assert_eq!(rig.change(Change::DiscardPending(pending), at(6)).await, 1);
+    let mut request = PurgeRequest::new(10);
+    request.dead_before = Some(at(2));
+    assert_eq!(rig.finish(Change::Purge(request), at(6)).await.count, 1);
+    rig.finish(hand_over("old", "new", 10), at(6)).await;
+    let stored = rig.locate("e").await.expect("the event stays").event;
+    assert_eq!(
+        sorted(stored.removed),
+        ["dead", "pending", "purged", "too"].map(handler)
+    );
+    assert_eq!(stored.handed_over, [handler("old")]);
     rig.close().await;
 }
 

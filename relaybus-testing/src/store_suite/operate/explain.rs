@@ -142,7 +142,10 @@ impl<F: StoreFactory> History<'_, F> {
         for id in self.stored(now).await {
             let why = admin.explain(&id).await.unwrap().why;
             assert!(
-                !matches!(why, Why::Unknown | Why::NotAddressed | Why::Done { .. }),
+                !matches!(
+                    why,
+                    Why::Unknown | Why::NotAddressed | Why::Done | Why::Removed
+                ),
                 "{id}: {why:?}"
             );
             let is_running = self.held.iter().any(|run| first_of(run) == id);

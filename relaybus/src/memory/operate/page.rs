@@ -127,6 +127,8 @@ impl State {
             envelope: (*row.event).clone(),
             stored_at: row.stored_at,
             handlers: row.handlers.iter().map(handler).collect(),
+            removed: row.removed.iter().map(handler).collect(),
+            handed_over: row.handed_over.iter().map(handler).collect(),
         }
     }
 }

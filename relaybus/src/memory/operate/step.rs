@@ -95,8 +95,13 @@ impl State {
     }
 
     fn discard(&mut self, seen: &Delivery, status: DeliveryStatus) -> Hit {
-        let place = self.as_seen(seen, status)?;
+        self.remove_unhandled(self.as_seen(seen, status)?)
+    }
+
+    pub(in crate::memory) fn remove_unhandled(&mut self, place: Place) -> Hit {
         self.set_status(place, None, |_| {});
+        let row = self.events.get_mut(&place.position)?;
+        row.removed.push(place.queue);
         Some(())
     }
 
@@ -180,6 +185,7 @@ impl State {
                 continue;
             };
             row.handlers.retain(|had| *had != place.queue);
+            row.handed_over.push(place.queue);
             if !row.handlers.contains(&queue) {
                 let place = Place { queue, ..place };
                 self.add_pending(place, old.due_at);

@@ -146,6 +146,10 @@ pub struct StoredEvent {
     pub stored_at: Timestamp,
     /// Every handler that has ever had a delivery of this event.
     pub handlers: Vec<HandlerId>,
+    /// The handlers whose delivery a discard or a purge has deleted unhandled, recorded in the same transaction.
+    pub removed: Vec<HandlerId>,
+    /// The handlers from which a hand-over has ever taken a delivery. One that is in `handlers` has got another since.
+    pub handed_over: Vec<HandlerId>,
 }
 
 /// An event together with its remaining deliveries.

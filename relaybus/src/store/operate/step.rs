@@ -80,10 +80,11 @@ pub enum Change {
     /// Makes dead letters pending again and resets their attempt counts. Each delivery becomes due at the time
     /// paired with it, and returns to its original position in the order of its key. The list may be empty.
     Requeue(Vec<(Delivery, Timestamp)>),
-    /// Deletes dead letters. Each event still records that the dead letter's handler received it, so publishing the
-    /// event again does not create a new delivery for that handler. The list may be empty.
+    /// Deletes dead letters. Each event keeps the handler in its list, so publishing the event again does not create a
+    /// new delivery for it, and records it as [`removed`](super::StoredEvent::removed). The list may be empty.
     Discard(Vec<Delivery>),
-    /// Deletes pending deliveries, which all belong to one handler. A delivery that a worker has claimed is skipped.
+    /// Deletes pending deliveries, which all belong to one handler, and records that like [`Discard`](Self::Discard). A
+    /// delivery that a worker has claimed is skipped.
     DiscardPending(Vec<Delivery>),
     /// Makes a pending delivery due at the change's time, unless it is due earlier.
     RunNow(Box<Delivery>),
@@ -109,7 +110,8 @@ pub enum Change {
     ///
     /// Deliveries with the same key are moved earliest first, and are merged with the deliveries of `to` in event
     /// order. If `to` has already had a delivery of an event, the delivery of `from` is deleted instead. In both
-    /// cases the event then lists `to` among its handlers and no longer `from`, so a hand-over can be reversed.
+    /// cases the event then lists `to` among its handlers and no longer `from`, so a hand-over can be reversed. It
+    /// records `from` as [`handed_over`](super::StoredEvent::handed_over).
     ///
     /// While any worker with an open session (a registration in the store) can run the handler `from`, nothing is moved
     /// and the admin action stays unfinished. A worker that registers during the move cannot claim the deliveries being

@@ -58,12 +58,7 @@ async fn following_the_suggested_remedies_completes_a_delivery() {
         "dead-lettered at 00:00:13 after 2 attempts",
     )
     .await;
-    assert_eq!(
-        shop.explain("search.index#e").await.why,
-        Why::Done {
-            actions: Vec::new()
-        }
-    );
+    assert_eq!(shop.explain("search.index#e").await.why, Why::Done);
     assert_eq!(shop.handled.all(), ["e"]);
 }
 
@@ -171,53 +166,15 @@ async fn a_due_delivery_that_an_idle_worker_does_not_claim_is_reported_as_late()
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_explanation_of_a_deleted_delivery_lists_only_matching_discard_actions() {
-    let shop = Shop::new();
-    shop.publish("h#k:dead", "dies no").await;
-    shop.publish("h#j:done", "").await;
-    shop.drain("h").await;
-    let mut selection = dead_of("h");
-    selection.key = Some(key("k"));
-    let plan = shop.plan(Action::Discard { selection }).await;
-    pass(secs(1)).await;
-    shop.publish("h#k:younger", "").await;
-    shop.drain("h").await;
-    let actions = vec![shop.confirm(&plan).await];
-    assert_eq!(shop.explain("h#k:dead").await.why, Why::Done { actions });
-    for done in ["h#j:done", "h#k:younger"] {
-        let sentence: String = shop.explain(done).await.sentence;
-        assert!(sentence.starts_with("The delivery is done"), "{sentence}");
-        assert_eq!(
-            shop.explain(done).await.why,
-            Why::Done {
-                actions: Vec::new()
-            }
-        );
-    }
-}
-
-#[tokio::test(start_paused = true)]
-async fn a_discard_by_a_filter_casts_no_doubt_on_handled_deliveries() {
+async fn a_large_discard_shows_only_its_own_deliveries_as_removed() {
     let shop = Shop::new();
     shop.publish("h#handled", "").await;
-    shop.publish_many("h#dead", 4, "dies closed").await;
-    shop.drain("h").await;
-    let selection = dead_of("h");
-    let actions = vec![shop.act(Action::Discard { selection }).await];
-    assert_eq!(shop.explain("h#dead0003").await.why, Why::Done { actions });
-    let actions = Vec::new();
-    assert_eq!(shop.explain("h#handled").await.why, Why::Done { actions });
-}
-
-#[tokio::test(start_paused = true)]
-async fn a_discard_that_is_too_large_to_record_may_have_removed_any_older_delivery() {
-    let shop = Shop::new();
     shop.publish_many("h#dead", 501, "dies closed").await;
     shop.drain("h").await;
     let selection = dead_of("h");
-    let actions = vec![shop.act(Action::Discard { selection }).await];
+    shop.act(Action::Discard { selection }).await;
     for delivery in ["h#dead0000", "h#dead0500"] {
-        let actions = actions.clone();
-        assert_eq!(shop.explain(delivery).await.why, Why::Done { actions });
+        assert_eq!(shop.explain(delivery).await.why, Why::Removed);
     }
+    assert_eq!(shop.explain("h#handled").await.why, Why::Done);
 }

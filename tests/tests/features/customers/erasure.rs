@@ -94,7 +94,7 @@ async fn timeline(bus: &RelayBus, customer: &str) -> Timeline {
 fn count(timeline: &Timeline, handler: &str, status: DeliveryStatus) -> usize {
     let statuses = timeline.events.iter().flat_map(TimelineEvent::statuses);
     statuses
-        .filter(|(own, is)| own.as_str() == handler && *is == status)
+        .filter(|(own, is)| own.as_str() == handler && *is == Some(status))
         .count()
 }
 
