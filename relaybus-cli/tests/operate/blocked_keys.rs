@@ -45,11 +45,7 @@ fn spread_and_paused_keys_are_named(evening: &Evening) {
     );
     publish(evening, "spread", 120);
     until_printed(evening, "relaybus keys", "spread 120 0 billing.invoice#");
-    until_printed(
-        evening,
-        "relaybus status",
-        "has spread its requeue over 1 h",
-    );
+    until_printed(evening, "relaybus status", "its requeue was spread");
 
     evening.sh(0, "relaybus pause search.reindex --key held --yes");
     evening.sh(0, "relaybus pause billing.invoice --key spread --yes");

@@ -66,9 +66,10 @@ const TABLES: [(&str, &str); 25] = [
 
 /// Maps each placeholder for an index to its name, which gets the store's configured table prefix in front. These names
 /// are not schema-qualified, because `CREATE INDEX` always uses the table's schema.
-const INDEXES: [(&str, &str); 18] = [
+const INDEXES: [(&str, &str); 19] = [
     ("timers_due", "timers_due"),
     ("returned", "deliveries_returned"),
+    ("unfinished", "actions_unfinished"),
     ("events_age", "events_age"),
     ("sessions_expiry", "sessions_expiry"),
     ("deliveries_key", "deliveries_pkey"),
@@ -286,6 +287,7 @@ statements! {
         renewed_session;
         all_pauses;
         records;
+        unfinished_records;
         put_reports;
         replace_reports = put_reports + replace;
         put_state = put_reports + durable;

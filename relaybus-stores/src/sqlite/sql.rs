@@ -104,6 +104,7 @@ statements! {
         count_dead;
         count_retries;
         sessions_of_handler;
+        ended_sessions;
         count_heads;
         dead_groups;
         dead_groups_of_handler = dead_groups + of_handler;
@@ -134,6 +135,7 @@ statements! {
         queues;
         record_step;
         records;
+        unfinished_records;
         reports;
         requeue_dead;
         resume;

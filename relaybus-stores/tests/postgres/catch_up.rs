@@ -192,7 +192,10 @@ async fn a_role_without_the_reports_table_starts_and_catches_up() {
         worker.until_idle().await.unwrap();
         // Another bus may have recorded a longer retention there.
         let error: String = worker.purge_expired().await.unwrap_err().to_string();
-        assert!(error.contains("relaybus_reports"), "{error}");
+        assert!(
+            error.contains("the reports table") && error.contains("grant"),
+            "{error}"
+        );
         worker.stop().await.unwrap();
         let handled = "DO $$ BEGIN ASSERT (SELECT handlers <> '{}' FROM @events) AND NOT EXISTS (SELECT FROM @deliveries); END $$";
         desk.run(handled).await;

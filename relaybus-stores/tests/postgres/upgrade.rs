@@ -309,7 +309,7 @@ async fn a_missing_index_is_reported_and_rebuilt() {
         query.fetch_all(store.pool()).await.unwrap()
     };
     let before = definitions().await;
-    assert_eq!(before.len(), 15, "{before:?}");
+    assert_eq!(before.len(), 16, "{before:?}");
     for damage in [
         "DROP INDEX #",
         "UPDATE pg_index SET indisvalid = false WHERE indexrelid = '#'::regclass",

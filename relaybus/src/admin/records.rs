@@ -354,10 +354,12 @@ impl Admin {
             .store()
             .records(before, limit.clamp(1, MAX_PAGE))
             .await?;
-        Ok(records
-            .iter()
-            .filter_map(|record| Some(self.for_level(Progress::of(record).ok()?.shown(record))))
-            .collect())
+        Ok(self.shown(&records))
+    }
+
+    pub(super) fn shown(&self, records: &[Record]) -> Vec<ActionRecord> {
+        let shown = |record| Some(self.for_level(Progress::of(record).ok()?.shown(record)));
+        records.iter().filter_map(shown).collect()
     }
 
     /// Returns the audit log entry with this number.

@@ -32,7 +32,7 @@ use crate::engine::{DEFAULT_POLL_INTERVAL, Records};
 use crate::error::{Error, Result};
 use crate::event::EventId;
 use crate::handler_id::HandlerId;
-use crate::reports::{HOUR, INTERVAL};
+use crate::reports::INTERVAL;
 use crate::store::operate::bodies::each_event;
 use crate::store::operate::{Change, Count, EventSearch, Pause, PauseTarget, Record};
 use crate::store::subscriptions::{EventSummary, Scan, Subscription};
@@ -56,7 +56,7 @@ impl Admin {
         worker: &str,
     ) -> Result {
         // Workers that start together derive the same plan id, so they share one action.
-        let all = self.backfills(Timestamp::EPOCH).await?;
+        let all = self.backfills().await?;
         let earlier: Vec<&Record> = all
             .iter()
             .filter(|(_, _, of)| of == handler)
@@ -158,37 +158,27 @@ impl Admin {
         )))
     }
 
-    /// An unfinished backfill keeps its handler paused, so only the part of the audit log since that pause is read.
+    /// An unfinished backfill keeps its handler paused, so the audit log is read only if one of the handlers is.
     async fn unfinished_backfills(&self, handlers: &[HandlerId]) -> Result<Vec<Found>> {
-        let pauses = self.pauses().await?;
-        let own = pauses
-            .iter()
-            .filter(|pause| handlers.iter().any(|id| pause.target.covers(id, None)));
-        let Some(paused_at) = own.map(|pause| pause.since).min() else {
+        let is_own = |pause: &Pause| handlers.iter().any(|id| pause.target.covers(id, None));
+        if !self.pauses().await?.iter().any(is_own) {
             return Ok(Vec::new());
-        };
-        let mut found = self.backfills(paused_at.before(HOUR)).await?;
-        found.retain(|(record, _, handler)| !record.is_finished && handlers.contains(handler));
-        Ok(found)
+        }
+        let records: Vec<Record> = self.store().unfinished_records().await?;
+        let found = records.into_iter().filter_map(as_backfill);
+        Ok(Vec::from_iter(
+            found.filter(|(.., handler)| handlers.contains(handler)),
+        ))
     }
 
-    /// The backfills in the audit log, newest first, including at least those that began at or after `since`.
-    async fn backfills(&self, since: Timestamp) -> Result<Vec<Found>> {
+    /// The backfills in the audit log, newest first.
+    async fn backfills(&self) -> Result<Vec<Found>> {
         let (mut found, mut before): (Vec<Found>, Option<u64>) = (Vec::new(), None);
         loop {
             let records = self.store().records(before, MAX_PAGE).await?;
-            let mut is_last = records.len() < MAX_PAGE;
-            for record in records {
-                before = Some(record.number);
-                let Ok(progress) = Progress::of(&record) else {
-                    continue;
-                };
-                is_last |= progress.at < since;
-                if let Action::Backfill { handler, .. } = progress.action.clone() {
-                    found.push((record, progress, handler));
-                }
-            }
-            if is_last {
+            before = records.get(MAX_PAGE - 1).map(|last| last.number);
+            found.extend(records.into_iter().filter_map(as_backfill));
+            if before.is_none() {
                 return Ok(found);
             }
         }
@@ -449,5 +439,13 @@ impl Admin {
             )));
         }
         Ok(subscriptions)
+    }
+}
+
+fn as_backfill(record: Record) -> Option<Found> {
+    let progress: Progress = Progress::of(&record).ok()?;
+    match progress.action.clone() {
+        Action::Backfill { handler, .. } => Some((record, progress, handler)),
+        _ => None,
     }
 }

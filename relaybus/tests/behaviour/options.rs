@@ -571,7 +571,7 @@ async fn restarts_neither_postpone_nor_repeat_a_purge() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_running_bus_renews_its_retention_although_it_purges_rarely() {
+async fn a_bus_keeps_the_default_beside_a_running_bus_with_a_shorter_retention() {
     let store = Probe::new(MemoryStore::new());
     let retention = RetentionOptions::default().completed("1d").interval("30d");
     let setter = builder(store.clone()).retention(retention).build().unwrap();
@@ -582,7 +582,7 @@ async fn a_running_bus_renews_its_retention_although_it_purges_rarely() {
     pass(secs(9 * 3600 + 1)).await;
     assert_eq!(
         store.purges().all()[9].completed_before,
-        Some(start_time().after(secs(10 * 3600)).before(secs(86_400)))
+        Some(start_time().after(secs(10 * 3600)).before(secs(7 * 86_400)))
     );
 }
 

@@ -271,6 +271,10 @@ impl AdminStore for Operator {
         super::retention::purge::COMPLETION_SLACK
     }
 
+    fn unfinished_records(&self) -> Answer<'_, Vec<Record>> {
+        self.with_query_permit(self.read_unfinished_records())
+    }
+
     fn records(&self, before: Option<u64>, limit: usize) -> Answer<'_, Vec<Record>> {
         self.with_query_permit(self.read_records(before, limit))
     }

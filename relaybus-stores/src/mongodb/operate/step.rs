@@ -174,6 +174,13 @@ impl Operator {
         Ok(found.iter().take(limit).map(|one| record_in(one)).collect())
     }
 
+    pub(super) async fn read_unfinished_records(&self) -> Result<Vec<Record>> {
+        let query = Query::on(self.db.connections.actions(), doc! { "finished": false });
+        let newest_first = query.then(doc! { "$sort": { "finished": 1, "_id": -1 } });
+        let found = self.admin_commands().fetch(vec![newest_first]).await?;
+        Ok(found.iter().map(|one| record_in(one)).collect())
+    }
+
     fn last_records(&self, before: Option<u64>, limit: usize) -> Query<'_> {
         let before = before
             .and_then(|number| number.try_into().ok())

@@ -232,7 +232,10 @@ impl Schema {
             ),
             (
                 self.db.connections.actions(),
-                vec![unique("plan", &["plan"])],
+                vec![
+                    unique("plan", &["plan"]),
+                    doc! { "name": "unfinished", "key": { "finished": 1, "_id": -1 }, "partialFilterExpression": { "finished": false } },
+                ],
             ),
             (
                 self.db.connections.reports(),

@@ -236,6 +236,10 @@ impl AdminStore for Operator {
         Duration::from_secs(super::dispatch::settle::SLACK_SECONDS)
     }
 
+    fn unfinished_records(&self) -> Answer<'_, Vec<Record>> {
+        self.answer(step::unfinished_records(self))
+    }
+
     fn records(&self, before: Option<u64>, limit: usize) -> Answer<'_, Vec<Record>> {
         self.answer(step::records(self, before, limit))
     }

@@ -18,7 +18,11 @@ const ALWAYS: Range<Timestamp> = Timestamp::EPOCH..Timestamp::MAX;
 impl StateStore for Operator {
     fn read_state(&self, kind: StateKind) -> Answer<'_, Vec<(String, String)>> {
         let binds = range_binds(kind as i16, ALWAYS).bind("limit", i64::MAX);
-        let query = AdminQuery::new("read the stored state", &self.db.sql.read_reports, binds);
+        let query = AdminQuery::new(
+            "read the state in the reports table",
+            &self.db.sql.read_reports,
+            binds,
+        );
         self.answer(query.fetch(&self.db.connections, |row| {
             Ok((row.try_get("name")?, row.try_get("body")?))
         }))

@@ -50,6 +50,15 @@ pub(super) async fn records(
     query.fetch(&store.db.connections, record).await
 }
 
+pub(super) async fn unfinished_records(store: &Operator) -> Result<Vec<Record>> {
+    let query = AdminQuery::new(
+        "list actions",
+        &store.db.sql.unfinished_records,
+        Binds::default(),
+    );
+    query.fetch(&store.db.connections, record).await
+}
+
 fn record(row: &PgRow) -> sqlx::Result<Record> {
     Ok(Record {
         number: rows::number(row, "number")?,

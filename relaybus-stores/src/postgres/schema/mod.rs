@@ -285,6 +285,7 @@ pub(super) const REVISIONS: &[&[Step]] = &[
              ADD COLUMN IF NOT EXISTS handed_over smallint[]; ALTER TABLE {events} ALTER xid SET DEFAULT pg_current_xact_id()",
         ),
         Step::Alter("ALTER TABLE {subscriptions} ADD COLUMN IF NOT EXISTS details text"),
+        index("{unfinished}", "{actions} (number) WHERE NOT finished"),
     ],
 ];
 

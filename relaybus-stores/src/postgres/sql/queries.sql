@@ -311,6 +311,9 @@ SELECT h.name AS handler, p.name AS key, p.since, p.actor, p.reason FROM {pauses
 -- name: records
 SELECT number, body, steps, hits, finished FROM {actions} WHERE number < :before ORDER BY number DESC LIMIT :limit
 
+-- name: unfinished_records
+SELECT number, body, steps, hits, finished FROM {actions} WHERE NOT finished ORDER BY number DESC
+
 -- name: put_reports
 -- Inserts the reports in sorted order, so that two workers that write the same reports cannot deadlock.
 -- binds: kinds times names bodies

@@ -235,6 +235,10 @@ impl AdminStore for Operator {
         crate::sqlite::retention::purge::SLACK
     }
 
+    fn unfinished_records(&self) -> Answer<'_, Vec<Record>> {
+        Box::pin(step::unfinished_records(self))
+    }
+
     fn records(&self, before: Option<u64>, limit: usize) -> Answer<'_, Vec<Record>> {
         Box::pin(step::records(self, before, limit))
     }

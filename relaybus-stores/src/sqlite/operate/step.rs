@@ -24,11 +24,11 @@ pub(super) async fn apply(store: &Operator, step: &Step) -> Result<Record> {
     for &(ref change, now) in &step.changes {
         match change {
             // Two actions need work before the transaction begins. A purge selects its rows without the write lock. A
-            // hand-over first finishes the takeover of the old handler's ended sessions, in separate transactions.
+            // hand-over first finishes the takeover of ended sessions, in separate transactions.
             Change::Purge(request) => {
                 deletes = store.retention.deletes_of_step(step, request).await?
             }
-            Change::HandOver { from, .. } => store.sessions.take_over_ended(from, now).await?,
+            Change::HandOver { .. } => store.sessions.take_over_ended(now).await?,
             _ => {}
         }
     }
@@ -62,6 +62,9 @@ pub(super) async fn apply(store: &Operator, step: &Step) -> Result<Record> {
     let after = after.await.map_err(failed)?;
     transaction.commit().await?;
     store.retention.advance_purge_cursor(&deletes);
+    if let [(Change::EndSession(_), now)] = step.changes[..] {
+        store.sessions.take_over_ended(now).await?;
+    }
     store.db.wakeups.watchers().wake();
     Ok(after)
 }
@@ -176,6 +179,11 @@ pub(super) async fn records(
     store
         .fetch(&store.db.sql.operate.records, binds, record)
         .await
+}
+
+pub(super) async fn unfinished_records(store: &Operator) -> Result<Vec<Record>> {
+    let statement = &store.db.sql.operate.unfinished_records;
+    store.fetch(statement, Binds::default(), record).await
 }
 
 async fn record_of(connection: &mut SqliteConnection, call: Call) -> sqlx::Result<Record> {

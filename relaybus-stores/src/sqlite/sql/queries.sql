@@ -227,6 +227,9 @@ SELECT handler, key, since, actor, reason FROM {pauses} ORDER BY handler, tenant
 -- name: records
 SELECT {>record} FROM {actions} WHERE number < :before ORDER BY number DESC LIMIT :limit + 0;
 
+-- name: unfinished_records
+SELECT {>record} FROM {actions} WHERE finished = 0 ORDER BY number DESC;
+
 -- name: record
 number, body, steps, count, finished
 

@@ -61,6 +61,7 @@ CREATE TABLE IF NOT EXISTS {pauses} (
 CREATE TABLE IF NOT EXISTS {actions} (
   number INTEGER PRIMARY KEY, plan TEXT NOT NULL UNIQUE, steps INTEGER NOT NULL DEFAULT 0, count INTEGER NOT NULL DEFAULT 0,
   finished INTEGER NOT NULL DEFAULT 0, body TEXT NOT NULL DEFAULT '') STRICT;
+CREATE INDEX IF NOT EXISTS {actions_unfinished} ON {actions} (number) WHERE finished = 0;
 
 -- The status reports and built-in metrics that workers store for the admin tools.
 CREATE TABLE IF NOT EXISTS {reports} (

@@ -87,9 +87,12 @@ DELETE FROM {pauses} WHERE handler = :handler AND tenant = '' AND key = :key;
 UPDATE {sessions} SET expires_at = -1 WHERE owner IN (:owner, :owner || ' ') AND expires_at >= 0;
 
 -- name: sessions_of_handler
--- The sessions that run the handler `from`, and whether each is marked as ended (by a negative expiry). Ended sessions
--- are included, because they may hold deliveries until their takeover finishes.
-SELECT id, owner, expires_at < 0 FROM {sessions} WHERE EXISTS (SELECT 1 FROM json_each(handlers) WHERE value = :from);
+-- The sessions that run the handler `from`. Ended sessions are included, because they may hold deliveries until their
+-- takeover finishes.
+SELECT id FROM {sessions} WHERE EXISTS (SELECT 1 FROM json_each(handlers) WHERE value = :from);
+
+-- name: ended_sessions
+SELECT id, owner FROM {sessions} WHERE expires_at < 0;
 
 -- name: count_heads
 SELECT count(*) FROM (SELECT 1 FROM {ready} WHERE handler = :from LIMIT :limit + 0);

@@ -46,7 +46,10 @@ pub async fn a_step_is_made_and_recorded_once<F: StoreFactory>(f: &F) {
     assert_eq!(make(0, 3..4, true).await, begun, "a repetition");
     assert_eq!(make(2, 3..4, true).await, begun, "a step ahead");
     let second = rig.finish(Change::Requeue(Vec::new()), at(1)).await;
+    let unfinished = async || rig.admin().unfinished_records().await.unwrap();
+    assert_eq!(unfinished().await, std::slice::from_ref(&begun));
     let ended = make(1, 1..3, true).await;
+    assert_eq!(unfinished().await, []);
     assert_eq!((ended.steps, ended.count, ended.is_finished), (2, 3, true));
     assert_eq!((ended.number, &ended.body), (begun.number, &body(&(1..3))));
     assert_eq!(make(2, 3..4, true).await, ended, "a step after the last");

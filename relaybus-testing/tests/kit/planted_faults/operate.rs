@@ -267,6 +267,10 @@ impl AdminStore for Mutant {
             .count_retries(handler, after, counting)
     }
 
+    fn unfinished_records(&self) -> Answer<'_, Vec<Record>> {
+        self.inner.parts().admin.unfinished_records()
+    }
+
     fn records(&self, before: Option<u64>, limit: usize) -> Answer<'_, Vec<Record>> {
         self.inner.parts().admin.records(before, limit)
     }

@@ -14,17 +14,13 @@ use crate::handler_id::HandlerId;
 use crate::reports::MINUTE;
 use crate::store::operate::{Pause, Queue};
 
-/// How many recent admin actions are searched for the cause of a problem.
-pub(super) const MAX_ACTIONS_SEARCHED: usize = 50;
-
 impl Admin {
     pub(super) async fn actions_and_pauses(
         &self,
         handlers: &[HandlerView],
         now: Timestamp,
     ) -> Result<Vec<Problem>> {
-        let mut unfinished: Vec<ActionRecord> = self.actions(None, MAX_ACTIONS_SEARCHED).await?;
-        unfinished.retain(|action| !action.is_finished);
+        let unfinished: Vec<ActionRecord> = self.shown(&self.store().unfinished_records().await?);
         let stalled = unfinished
             .iter()
             .filter(|action| now.since(action.updated_at) >= MINUTE);

@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use super::actions::MAX_ACTIONS_SEARCHED;
 use super::backlog::waiting;
 use super::crashes::has_crashed_workers;
 use super::rank::{Cause, Problem};
@@ -13,7 +12,6 @@ use crate::admin::filters::Retries;
 use crate::admin::handle::Admin;
 use crate::admin::handlers::{HandlerState, HandlerView, Scene};
 use crate::admin::keys::HeldKey;
-use crate::admin::records::ActionRecord;
 use crate::admin::why::failed_times;
 use crate::admin::words::{counted, number, rough_span, span};
 use crate::clock::Timestamp;
@@ -57,7 +55,7 @@ impl Admin {
             .iter()
             .find(|held| !held.first.is_parked && view.state != HandlerState::Paused);
         if let Some(held) = retrying {
-            problems.push(self.key_blocked(view, held, scene.now).await?);
+            problems.push(Self::key_blocked(view, held, scene.now));
         }
         Ok(problems)
     }
@@ -233,21 +231,14 @@ impl Admin {
         Ok(Some(problem.offering(Action::requeue(selection))))
     }
 
-    async fn key_blocked(
-        &self,
-        view: &HandlerView,
-        held: &HeldKey,
-        now: Timestamp,
-    ) -> Result<Problem> {
+    fn key_blocked(view: &HandlerView, held: &HeldKey, now: Timestamp) -> Problem {
         let (handler, first) = (&view.queue.handler, &held.first);
         let behind: String = counted(held.behind, "event is waiting", "events are waiting");
         let wait: String = span(first.due_at.since(now));
         let mut detail: String = format!("{behind} behind a delivery that ");
         if first.attempts == 0 {
-            detail += &format!(
-                "is due in {wait}, because {}.",
-                self.why_not_due(first).await?
-            );
+            detail +=
+                &format!("is due in {wait}, because it was postponed or its requeue was spread.");
         } else {
             let limit = view.policy.as_ref().and_then(|policy| policy.attempts);
             detail += &format!("{}.", failed_times(first.attempts, limit));
@@ -270,32 +261,10 @@ impl Admin {
             .counting(query)
             .explained_by(&first.id);
         let delivery = first.id.clone();
-        Ok(match first.due_at > now {
+        match first.due_at > now {
             true => problem.offering(Action::RunNow { delivery }),
             false => problem,
-        })
-    }
-
-    /// Why a delivery that has joined its key and has no failed attempt is not due.
-    async fn why_not_due(&self, delivery: &Delivery) -> Result<String> {
-        let actions: Vec<ActionRecord> = self.actions(None, MAX_ACTIONS_SEARCHED).await?;
-        let requeue = actions.iter().find_map(|record| match &record.action {
-            Action::Requeue {
-                selection,
-                spread: Some(spread),
-                ..
-            } if selection.handler == *delivery.id.handler()
-                && selection.until >= Some(delivery.stored_at)
-                && record.updated_at.after(*spread) >= delivery.due_at =>
-            {
-                let (number, spread) = (record.number, span(*spread));
-                Some(format!(
-                    "action {number} has spread its requeue over {spread}"
-                ))
-            }
-            _ => None,
-        });
-        Ok(requeue.unwrap_or_else(|| "it was postponed".to_owned()))
+        }
     }
 
     /// A sentence that suggests unsubscribing the dead letter's type, if its handler is subscribed to it and has rejected it.

@@ -126,6 +126,14 @@ impl AdminStore for MemoryParts {
         self.apply_step(step)
     }
 
+    fn unfinished_records(&self) -> Answer<'_, Vec<Record>> {
+        Box::pin(async {
+            let mut all: Vec<Record> = self.records(None, usize::MAX).await?;
+            all.retain(|record| !record.is_finished);
+            Ok(all)
+        })
+    }
+
     fn records(&self, before: Option<u64>, limit: usize) -> Answer<'_, Vec<Record>> {
         self.answer(move |state| {
             let mut records: Vec<&Record> = state.records.values().collect();

@@ -213,6 +213,7 @@ impl<I: Interceptor> AdminStore for Through<I> {
         fn database_problems(now: Timestamp) -> Vec<DatabaseProblem>;
         fn held_locks(now: Timestamp) -> Vec<(Waiters, DatabaseProblem)>;
         fn records(before: Option<u64>, limit: usize) -> Vec<Record>;
+        fn unfinished_records() -> Vec<Record>;
         fn put_reports(reports: &'a [Report], existing: Existing) -> ();
         fn report_time(kind: ReportKind, newer: usize) -> Option<Timestamp>;
         fn delete_reports(kind: ReportKind, range: Range<Timestamp>, name: Option<&'a str>) -> ();

@@ -276,6 +276,9 @@ pub trait AdminStore: Send + Sync {
     /// Returns up to `limit` audit log entries whose number is below `before`, newest first.
     fn records(&self, before: Option<u64>, limit: usize) -> Answer<'_, Vec<Record>>;
 
+    /// Returns the audit log entries of all unfinished actions, newest first, without reading the others.
+    fn unfinished_records(&self) -> Answer<'_, Vec<Record>>;
+
     /// Saves workers' status and metrics reports in one statement. The write need not be durable, and does not wake
     /// workers.
     fn put_reports<'a>(&'a self, reports: &'a [Report], existing: Existing) -> Answer<'a, ()>;

@@ -3,7 +3,7 @@
 use relaybus::admin::{Action, Count, Why};
 use relaybus::clock::Clock;
 
-use super::shop::{Shop, dead_of, id, key, says, started, target};
+use super::shop::{Shop, dead_of, id, says, started, target};
 use crate::kit::{Fault, Probe, builder, crash_with_everything, pass, secs};
 
 /// Asserts that the explanation contains `words`, and runs its first remedy.
@@ -34,7 +34,7 @@ async fn following_the_suggested_remedies_completes_a_delivery() {
     .await;
     says(
         &shop.explain("search.reindex#e").await.sentence,
-        "by admin action 3",
+        "handed over to another handler",
     );
     remedy(
         &shop,

@@ -405,5 +405,5 @@ async fn a_key_that_waits_for_a_spread_requeue_is_blocked_and_not_behind() {
     assert_eq!(needs.len(), 1, "{needs:?}");
     assert_eq!(needs[0].headline, "Key k is blocked in h");
     says(&needs[0].detail, "381 events are waiting");
-    says(&needs[0].detail, "action 1 has spread its requeue over 1 h");
+    says(&needs[0].detail, "its requeue was spread");
 }

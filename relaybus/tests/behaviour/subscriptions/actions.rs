@@ -235,6 +235,8 @@ async fn a_handler_stays_paused_while_its_backfill_is_unfinished() {
         plan.id = format!("{number:032x}");
         admin.act(plan, &Actor::new("maria"), "").await.unwrap();
     }
+    let needs = admin.needs().await.unwrap();
+    assert_eq!(needs[0].headline, "h is paused for a backfill");
     for action in [
         Action::Pause(whole("h")),
         Action::Resume(whole("h")),

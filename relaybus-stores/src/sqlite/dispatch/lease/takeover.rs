@@ -4,7 +4,7 @@
 use std::time::{Duration, Instant};
 
 use relaybus::store::{AfterCrash, Turn, TurnRequest};
-use relaybus::{Result, clock::Timestamp, registry::HandlerId};
+use relaybus::{Result, clock::Timestamp};
 use sqlx::Row;
 use sqlx::sqlite::SqliteRow;
 
@@ -128,21 +128,18 @@ impl Sessions {
         Ok(())
     }
 
-    /// Finishes the takeover of the sessions that run `handler` and are already fenced (marked as ended). The admin
-    /// action that reassigns a handler's deliveries needs those sessions gone, and this saves waiting for a sweep.
-    pub(crate) async fn take_over_ended(&self, handler: &HandlerId, now: Timestamp) -> Result<()> {
-        let binds = Binds::default().with("from", handler.as_str());
-        let statement = &self.db.sql.operate.sessions_of_handler;
+    /// Finishes the takeover of the sessions that are already fenced (marked as ended). Admin actions cannot change their
+    /// deliveries until then, and no worker may be left to sweep.
+    pub(crate) async fn take_over_ended(&self, now: Timestamp) -> Result<()> {
+        let (statement, binds) = (&self.db.sql.operate.ended_sessions, Binds::default());
         for row in rows(&self.db.connections.read(statement, binds).await?) {
             let dead = DeadSession {
                 id: self.db.connections.column(row.try_get(0))?,
                 owner: self.db.connections.column(row.try_get(1))?,
                 limit: 0,
-                is_fenced: self.db.connections.column(row.try_get(2))?,
+                is_fenced: true,
             };
-            if dead.is_fenced {
-                self.take_over(&dead, &AfterCrash::default(), now).await?;
-            }
+            self.take_over(&dead, &AfterCrash::default(), now).await?;
         }
         Ok(())
     }
