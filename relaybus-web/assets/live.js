@@ -33,7 +33,9 @@
     if (answer?.status === 304) return;
     const page = new DOMParser().parseFromString((await answer?.text()) ?? "", "text/html");
     if (!one("#trouble", page) && (isRedirected || answer.ok || answer.status === 401)) {
-      return report(`Your login has expired. Sign in again by reloading this page.${newLink}`);
+      // Reloading cannot renew the dashboard's own login, and would replace this page with an error.
+      const how = newLink && !isRedirected && !answer.ok ? `.${newLink}` : " by reloading this page.";
+      return report(`Your login has expired. Sign in again${how}`);
     }
     if (!answer.ok || !one("#trouble", page)) {
       const why = one("#failure", page)?.textContent || one("#trouble", page)?.textContent;

@@ -78,7 +78,7 @@ async function mend() {
   await enter("to", "audit.log");
   await confirm(/was created/);
   await act(["Deliveries", "0193d2b5", "Give up…"], /dead letter/);
-  await act(["Dead letters", "Discard…"], /1 discarded/);
+  await act(["Dead letters", "Discard all…"], /1 discarded/);
   await follow("Subscriptions");
   await follow("legacy.export");
   await enter("since", "7d");
@@ -302,8 +302,71 @@ async function fields() {
 
   await page.goto(`${base}/dead`);
   assert(await page.getByLabel("First 10").isChecked());
-  await follow("Discard…");
+  await follow("Discard all…");
+  assert.match(await page.locator(".confirm h2").innerText(), /^120 dead letters/);
+
+  await page.goto(list);
+  assert.equal(await page.getByLabel("Spread over").getAttribute("placeholder"), "all at once");
+  await follow("last hour");
+  await follow("Filter");
+  await click(page.locator("a.pill", { hasText: "since" }));
+  assert.equal(new URL(page.url()).searchParams.get("since") ?? "", "");
+  await page.getByLabel("Only the first").fill("3");
+  await follow("Discard all…");
   assert.match(await page.locator("#failure").innerText(), /cannot be limited/);
+}
+
+// `twin.a` has 40 dead letters and `twin.b` has 15, all with one error and one key of 600 characters.
+async function plans() {
+  await page.goto(`${base}/dead?handler=twin.b`);
+  await act(["Requeue…"], /10 requeued/);
+  await page.goto(`${base}/dead?handler=twin.b`);
+  assert.match(await shown(), /Of the first 10/);
+  await page.goto(`${base}/dead?handler=twin.a`);
+  assert.doesNotMatch(await shown(), /Of the first 10/);
+  assert(await page.getByLabel("First 10").isChecked());
+
+  await follow("Discard all…");
+  await post({ do: "requeue", selection: { handler: "twin.a" }, first: 15 });
+  await confirm(/25 discarded; 15 of the planned deliveries had changed meanwhile/);
+
+  await page.goto(`${base}/timeline?key=${"k".repeat(600)}`);
+  await follow("Erase");
+  assert.match(await page.locator(".confirm h2").innerText(), /\b40\b/);
+
+  await page.goto(`${base}/handlers?id=twin.a`);
+  await follow("Pause…");
+  await post({ do: "pause", handler: "twin.a" });
+  await page.reload();
+  await screenshot("empty-plan");
+  assert.match(await shown(), /nothing to do/);
+  await follow("Go back");
+  assert.match(await page.title(), /twin\.a/);
+
+  await page.keyboard.press("?");
+  await screenshot("help", false);
+  for (const key of await page.locator(".nav [data-key]").evaluateAll((all) => all.map((one) => one.dataset.key))) {
+    await page.locator("#keys").getByText(`g ${key}`, { exact: true }).waitFor();
+  }
+  const help = await page.locator("#keys").boundingBox();
+  assert(Math.abs(help.x + help.width / 2 - 720) < 10, "the help is not centred");
+}
+
+// Follows each link of the overview's problem, and each plan that its page offers. `hostile` is a text that the page must show.
+async function links() {
+  const addresses = (selector) => page.locator(selector).evaluateAll((all) => all.map((link) => link.href));
+  const visit = async (address) => {
+    assert.equal((await page.goto(address)).status(), 200, address);
+    assert.equal(await page.locator("#failure").count(), 0, address);
+  };
+  const first = await addresses(".needs a");
+  assert(first.length > 0, await shown());
+  for (const address of first) {
+    await visit(address);
+    assert((await shown()).includes(hostile), `${address}: ${await shown()}`);
+    for (const plan of await addresses("main a[href*='/plan']")) await visit(plan);
+  }
+  assert.deepEqual(complaints, []);
 }
 
 // Runs an action beside the open page.
@@ -342,7 +405,7 @@ async function stale() {
       getSelection().selectAllChildren(document.querySelector("h1"));
       scrollTo(0, 2000);
     });
-    for (const [failure, message] of [[(_, answer) => answer.destroy(), /not responding.*new sign-in link/], [status(401), /expired.*new sign-in link/]]) {
+    for (const [failure, message] of [[(_, answer) => answer.destroy(), /not responding.*new sign-in link/], [status(401), /expired\. Sign in again\. .*new sign-in link/]]) {
       respond = failure;
       await page.locator(".stale #trouble").getByText(message).waitFor();
       const { y } = await page.locator("#trouble").boundingBox();
@@ -401,7 +464,7 @@ async function longKey() {
 }
 
 try {
-  await { mend, look, interrupted, live, expired, unordered, repeat, fields, selection, stale, signedIn, parked, longKey }[play]();
+  await { mend, look, interrupted, live, expired, unordered, repeat, fields, plans, links, selection, stale, signedIn, parked, longKey }[play]();
 } finally {
   await browser.close();
 }

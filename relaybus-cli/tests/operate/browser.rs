@@ -1,12 +1,13 @@
 //! `relaybus web` in headless Chromium. What the browser does is in `browser.mjs`.
 
 use std::collections::BTreeSet;
+use std::path::Path;
 use std::process::Command;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use relaybus::recurring::{Recurring, cron};
-use relaybus::{Envelope, Error, Event, Handler, RelayBus};
+use relaybus::{Envelope, Error, Event, Handler, OnDead, RelayBus};
 use relaybus_servers::{Process, run, tools};
 use relaybus_stores::SqliteStore;
 use serde::{Deserialize, Serialize};
@@ -19,6 +20,12 @@ const CHROMIUM: &str = "chromium-headless-shell";
 const PACKAGES: [&str; 2] = ["playwright-core@1.66.1", "axe-core@4.14.2"];
 
 pub(crate) fn browse(evening: &Evening, play: &str, scripts: &str) {
+    let cli: Command = evening.command(env!("CARGO_BIN_EXE_relaybus"));
+    browse_with(cli, evening.folder.path(), [play, scripts, HOSTILE]);
+}
+
+/// Runs a play on the dashboard of the CLI `web`. The play can use `text`.
+pub(crate) fn browse_with(mut web: Command, folder: &Path, [play, scripts, text]: [&str; 3]) {
     let packages = tools::once(&PACKAGES.join("-"), |folder| {
         std::fs::create_dir(folder)?;
         let arguments = ["install", "--ignore-scripts", "--no-audit", "--prefix"];
@@ -27,21 +34,14 @@ pub(crate) fn browse(evening: &Evening, play: &str, scripts: &str) {
             .arg(folder)
             .args(PACKAGES))
     });
-    let mut web = evening.command(env!("CARGO_BIN_EXE_relaybus"));
     web.args(["web", "--listen", "127.0.0.1:0", "--hide", "email"]);
-    let mut web = Process::start(web, evening.folder.path()).unwrap();
+    let mut web = Process::start(web, folder).unwrap();
     let mut node = Command::new(tools::required("node", "Node.js 26").unwrap());
     node.arg(concat!(
         env!("CARGO_MANIFEST_DIR"),
         "/tests/operate/browser.mjs"
     ))
-    .args([
-        play,
-        scripts,
-        &web.wait_for_link().unwrap(),
-        HOSTILE,
-        SECRET,
-    ])
+    .args([play, scripts, &web.wait_for_link().unwrap(), text, SECRET])
     .env("NODE_PATH", packages.unwrap().join("node_modules"))
     .env("CHROMIUM", installed(CHROMIUM, CHROMIUM));
     run(&mut node).unwrap_or_else(|error| panic!("{error}"));
@@ -148,6 +148,31 @@ fn a_plan_covers_exactly_what_its_form_shows() {
     browse(&Evening::on_sqlite(), "fields", "off");
     let plan: &str = "relaybus dead requeue billing.invoice --first 1,000 --dry-run";
     assert!(evening.sh(0, plan).contains("120 dead letters"));
+}
+
+#[test]
+fn plans_and_trials_describe_their_own_deliveries() {
+    let evening = Evening::on_sqlite();
+    evening.runtime.block_on(async {
+        let store = SqliteStore::builder(evening.folder.path().join("orders.db"));
+        let mut builder = RelayBus::builder(store.build().await.unwrap());
+        for (name, dying) in [("twin.a", 40), ("twin.b", 15)] {
+            let handle = move |event: Envelope<Booked>, _| {
+                let is_handled: bool = event.payload.lines[0] >= dying;
+                std::future::ready(is_handled.ok_or(Error::non_retryable("the ledger is closed")))
+            };
+            builder = builder.handler(Handler::new(name, handle).on_dead(OnDead::Release));
+        }
+        let bus = builder.build().unwrap();
+        for number in 0..40 {
+            let publish = bus.publish_detached(Booked {
+                lines: vec![number],
+            });
+            publish.key("k".repeat(600)).await.unwrap();
+        }
+        bus.drain().await.unwrap();
+    });
+    browse(&evening, "plans", "on");
 }
 
 #[test]

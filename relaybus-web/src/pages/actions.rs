@@ -13,7 +13,7 @@ use crate::actions;
 use crate::request::{AuthorizedRequest, ROWS, packed, unpacked};
 use crate::view::frame::Page;
 use crate::view::icons;
-use crate::view::parts::{Mood, card, more, prose, short, state};
+use crate::view::parts::{Mood, card, more, prose, short, state, without_middle};
 use crate::view::tables::table;
 
 /// An unfinished action counts as interrupted after this long without progress, as it does on the overview.
@@ -53,8 +53,9 @@ pub(super) async fn plan(request: &AuthorizedRequest) -> Result<Page> {
             }
             @if plan.count.is_some_and(Count::is_zero) {
                 p { "There is nothing to do." }
+                div.row { a.btn href=(back) { "Go back" } }
             } @else {
-                @if !plan.notes.is_empty() { ul.promise { @for note in &plan.notes { li { (icons::CHECK) (short(note, MAX_LINE_CHARS)) } } } }
+                @if !plan.notes.is_empty() { ul.promise { @for note in &plan.notes { li { (icons::CHECK) (without_middle(note, MAX_LINE_CHARS)) } } } }
                 input type="hidden" name="plan" value=(packed(&plan));
                 label.field { "Reason" input name="reason" maxlength="500" value=[request.text("reason")]; }
                 (typed(plan.number_to_type()))
@@ -63,8 +64,7 @@ pub(super) async fn plan(request: &AuthorizedRequest) -> Result<Page> {
         }
         (plan_options(request, &plan.action))
     };
-    let body =
-        html! { div.confirm { (card(&short(&plan.summary, MAX_LINE_CHARS), html! {}, form)) } };
+    let body = html! { div.confirm { (card(&without_middle(&plan.summary, MAX_LINE_CHARS), html! {}, form)) } };
     Ok(Page::new(format!("{verb}?"), plan.action.command(), body)
         .lead(html! { "Nothing has changed yet." })
         .still())

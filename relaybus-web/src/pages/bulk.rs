@@ -58,7 +58,7 @@ pub(super) fn card_for(request: &AuthorizedRequest, query: &Deliveries, now: Tim
             @if !query.retrying { button.btn.plain formaction=(request.to("/save")) { "Save as JSON lines, redacted" } }
             div.row {
                 label.field { "Only the first" input name="first" size="4" inputmode="numeric" placeholder="all" value=[request.text("first")]; }
-                label.field { "Spread over" input name="spread" size="6" placeholder="10 min" value=[request.text("spread")]; }
+                label.field { "Spread over" input name="spread" size="9" placeholder="all at once" value=[request.text("spread")]; }
                 button.btn.main name="action" value=(gentle) formmethod=[method] { @if query.retrying { "Run all now…" } @else { "Requeue all…" } }
                 button.btn.danger name="action" value=(drastic) formmethod=[method] { (verb) " all…" }
             }

@@ -85,7 +85,8 @@ pub(super) async fn groups(
     let mut groups = Vec::new();
     for kind in kinds {
         let tried = actions.iter().find(|record| {
-            matches!(&record.action, Action::Requeue { selection, first: Some(_), .. } if selection.error == Some(kind.id))
+            matches!(&record.action, Action::Requeue { selection, first: Some(_), .. } 
+                if selection.handler == kind.handler && selection.error == Some(kind.id) && record.at >= kind.first_at)
         });
         let tried = trial(request, tried, now).await?;
         let id = format!("kind-{}-{}", kind.id, packed(&kind.handler));
@@ -180,6 +181,7 @@ fn form(
         .until(until);
     let tries = tried.0.is_empty() && kind.count.number() > 10;
     html! {
+        form id={ (id) "-discard" } action=(request.to("/plan")) hidden {}
         form.act id={ (id) "-form" } action=(request.to("/plan")) {
             h2 { "Retry these dead letters" }
             div { (tried) }
@@ -200,7 +202,8 @@ fn form(
             }
             div.row {
                 button.btn.main.grow name="action" value=(packed(&Action::requeue(selection.clone()))) { "Requeue…" }
-                button.btn.danger name="action" value=(packed(&Action::Discard { selection })) { "Discard…" }
+                // The fields above belong to the requeue.
+                button.btn.danger form={ (id) "-discard" } name="action" value=(packed(&Action::Discard { selection })) { "Discard all…" }
             }
         }
     }

@@ -88,7 +88,7 @@ pub(crate) fn frame(
                     div.head { div { h1 { (page.title) } p { (page.lead) } } (page.tools) }
                     div id="page" { (page.body) }
                     div.cli { "Equivalent CLI command: " code { (page.command) } }
-                    dl.card.body id="keys" popover {
+                    dl.card.body id="keys" popover aria-label="Keyboard shortcuts" {
                         @for (keys, meaning) in KEYS { div.facts { dt { kbd { (keys) } } dd { (meaning) } } }
                     }
                 }
@@ -98,12 +98,17 @@ pub(crate) fn frame(
     printable(&document.0)
 }
 
-const KEYS: [(&str, &str); 6] = [
+const KEYS: [(&str, &str); 14] = [
     ("/", "search"),
-    (
-        "g o h s d k w",
-        "go to the overview, handlers, subscriptions, dead letters, blocked keys or workers",
-    ),
+    ("g o", "go to the overview"),
+    ("g h", "go to the handlers"),
+    ("g s", "go to the subscriptions"),
+    ("g l", "go to the deliveries"),
+    ("g d", "go to the dead letters"),
+    ("g k", "go to the blocked keys"),
+    ("g t", "go to the timers"),
+    ("g w", "go to the workers"),
+    ("g a", "go to the actions"),
     ("j k", "next row, previous row"),
     ("enter", "open the selected row"),
     ("p", "stop or start automatic refresh"),

@@ -113,6 +113,15 @@ pub(crate) fn short(text: impl AsRef<str>, length: usize) -> String {
         .map_or_else(|| text.to_owned(), |(end, _)| format!("{}…", &text[..end]))
 }
 
+/// Cuts the middle of a sentence that quotes a long key, because the counts stand before or after that.
+pub(crate) fn without_middle(text: &str, length: usize) -> String {
+    let end = text.char_indices().nth_back(length / 2).map(|(end, _)| end);
+    match end.filter(|_| text.chars().count() > length) {
+        Some(end) => short(text, length / 2) + &text[end..],
+        None => text.to_owned(),
+    }
+}
+
 /// A key, cut to `length`, as a link to its timeline. `event` has that key. Without it, a key that is too long for an address
 /// has no link.
 pub(crate) fn key_link(
@@ -173,6 +182,7 @@ pub(crate) fn choice(request: &AuthorizedRequest, name: &str, choices: &[(&str, 
                 a href=(request.but(name, value)) aria-current=[(*value == chosen).then_some("true")] { (word) }
             }
         }
+        @if choices.iter().all(|(value, _)| *value != chosen) { (pills(request, &[name])) }
     }
 }
 

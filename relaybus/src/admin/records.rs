@@ -317,6 +317,21 @@ impl Progress {
                 time(oldest_at, self.updated_at)
             );
         }
+        if let (
+            Action::Requeue { .. }
+            | Action::Discard { .. }
+            | Action::RunRetries { .. }
+            | Action::GiveUpRetries { .. },
+            None,
+        ) = (&self.action, &self.stopped)
+            && let missing @ 1.. = self.planned.saturating_sub(record.count)
+            && record.is_finished
+        {
+            done += &format!(
+                "; {} of the planned deliveries had changed meanwhile",
+                number(missing)
+            );
+        }
         if let Some(why) = &self.stopped {
             let split = match self.action {
                 Action::HandOver { .. } => {

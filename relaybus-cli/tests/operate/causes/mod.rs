@@ -222,9 +222,10 @@ const HUNG: Incident = Incident {
     },
 };
 
-fn drill(incident: &Incident, mut site: Site) {
-    let expected: Vec<String> = (incident.begin)(&mut site);
-    let command: String = until(|| {
+/// Causes the incident, and returns the command that `relaybus status` suggests.
+fn begin(incident: &Incident, site: &mut Site) -> String {
+    let expected: Vec<String> = (incident.begin)(site);
+    until(|| {
         site.keep_going();
         let problems: Vec<Value> = site.problems();
         let field = |name: &str| problems[0][name].as_str().unwrap();
@@ -243,7 +244,11 @@ fn drill(incident: &Incident, mut site: Site) {
                 "expected one problem with {expected:?}: {problems:#?}"
             )),
         }
-    });
+    })
+}
+
+fn drill(incident: &Incident, mut site: Site) {
+    let command: String = begin(incident, &mut site);
     site.follow(&command);
     (incident.end)(&mut site);
     site.publish(2, Some("acme"), "");
@@ -305,4 +310,29 @@ fn the_status_command_names_the_cause_of_each_incident_on_mongodb() {
 #[test]
 fn a_hung_attempt_is_named_and_stopped_on_every_store() {
     drill_all([Store::Sqlite, Store::Postgres, Store::MongoDb].map(|store| (&HUNG, store)));
+}
+
+#[test]
+fn a_browser_can_follow_the_links_of_each_problem_on_every_store() {
+    worker::run_if_requested();
+    let thread = std::thread::current();
+    let names: [&str; 2] = ["a crash loop", "a dependency that is down"];
+    let incidents = INCIDENTS.iter().filter(|one| names.contains(&one.name));
+    let incidents = Vec::from_iter(incidents.chain([&HUNG]));
+    assert_eq!(incidents.len(), 3);
+    for store in [Store::Sqlite, Store::Postgres, Store::MongoDb] {
+        let site = || Site::new(store, thread.name().unwrap());
+        std::thread::scope(|scope| {
+            for incident in &incidents {
+                scope.spawn(|| {
+                    let mut site: Site = site();
+                    begin(incident, &mut site);
+                    site.browse("links", WORK);
+                });
+            }
+        });
+        let site: Site = site();
+        site.set_an_overdue_timer("trial:acme");
+        site.browse("links", "trial:acme");
+    }
 }

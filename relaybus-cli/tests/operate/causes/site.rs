@@ -3,7 +3,9 @@
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
+use std::time::{Duration, SystemTime};
 
+use relaybus::clock::VirtualClock;
 use relaybus::observe::ErrorInfo;
 use relaybus::store::EventStore;
 use relaybus::{Error, RelayBus};
@@ -15,6 +17,7 @@ use sqlx::{ConnectOptions, Connection, Executor, PgConnection};
 use tokio::runtime::Runtime;
 
 use super::worker::{Job, OLD, ROLE, WORK};
+use crate::browser::browse_with;
 use crate::incident_drill::until;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -83,6 +86,30 @@ impl Site {
             release: None,
             database,
         }
+    }
+
+    /// Runs a play of `browser.mjs` on the site's dashboard.
+    pub(super) fn browse(&self, play: &str, text: &str) {
+        let mut cli = Command::new(env!("CARGO_BIN_EXE_relaybus"));
+        cli.envs(self.variables.clone());
+        browse_with(cli, self.database.folder(), [play, "on", text]);
+    }
+
+    /// Sets a timer of the key `acme` that has been due for an hour.
+    pub(super) fn set_an_overdue_timer(&self, name: &str) {
+        self.runtime.block_on(async {
+            let options = StoreOptions {
+                timers: true,
+                ..StoreOptions::default()
+            };
+            let store = self.database.open_with(options).await;
+            store.setup().await.unwrap();
+            let earlier: SystemTime = SystemTime::now() - Duration::from_secs(3_600);
+            let bus = RelayBus::builder(store).clock(VirtualClock::starting_at(earlier.into()));
+            let bus = bus.build().unwrap();
+            let publish = bus.publish_detached(job(Some("acme"), ""));
+            publish.delay("1s").timer(name).await.unwrap();
+        });
     }
 
     fn file(&self, name: &str) -> PathBuf {
