@@ -4,6 +4,8 @@
 //! followed by its text. The encoding is lossless for every string, and halves the size of the UUIDs that the bus
 //! generates. Existing databases contain this format, so it must never change.
 
+use uuid::Uuid;
+
 /// Encodes an event id or a correlation id as the bytes that are stored.
 #[cfg(any(feature = "postgres", feature = "sqlite", test))]
 pub(crate) fn encode_id(id: &str) -> Vec<u8> {
@@ -35,46 +37,40 @@ pub(crate) fn decode_id(bytes: &[u8]) -> Option<String> {
     String::from_utf8(text.to_vec()).ok()
 }
 
-const HYPHENS: [usize; 4] = [8, 13, 18, 23];
-/// For each of a UUID's 16 bytes, the offset of its two hexadecimal digits in the UUID's text.
-const DIGITS_OF: [usize; 16] = [0, 2, 4, 6, 9, 11, 14, 16, 19, 21, 24, 26, 28, 30, 32, 34];
-/// Maps each lowercase hexadecimal digit to its value, and every other byte to 255, which marks the text as not a UUID.
-const VALUES: [u8; 256] = {
-    let mut values = [255; 256];
-    let mut value = 0;
-    while value < 16 {
-        values[b"0123456789abcdef"[value as usize] as usize] = value;
-        value += 1;
-    }
-    values
-};
-
+/// Parses a UUID in canonical form. Other spellings are different ids, so they stay text.
 pub(crate) fn uuid_bytes(id: &str) -> Option<[u8; 16]> {
     let text: &[u8; 36] = id.as_bytes().try_into().ok()?;
-    let mut bytes = [0; 16];
-    let mut seen = 0;
-    for (byte, place) in bytes.iter_mut().zip(DIGITS_OF) {
-        let (high, low) = (
-            VALUES[usize::from(text[place])],
-            VALUES[usize::from(text[place + 1])],
-        );
-        seen |= high | low;
-        *byte = (high << 4) | low;
-    }
-    (seen < 16 && HYPHENS.iter().all(|&place| text[place] == b'-')).then_some(bytes)
+    let uuid = Uuid::try_parse_ascii(text).ok()?;
+    // Without an early exit, the compiler checks many bytes at once.
+    let has_capitals: bool = text
+        .iter()
+        .fold(false, |has, byte| has | byte.is_ascii_uppercase());
+    (!has_capitals).then_some(uuid.into_bytes())
 }
 
 pub(crate) fn uuid_text(bytes: &[u8; 16]) -> String {
-    const DIGITS: &[u8; 16] = b"0123456789abcdef";
-    let mut text = String::with_capacity(36);
-    for (index, byte) in bytes.iter().enumerate() {
-        if matches!(index, 4 | 6 | 8 | 10) {
-            text.push('-');
-        }
-        text.push(char::from(DIGITS[usize::from(byte >> 4)]));
-        text.push(char::from(DIGITS[usize::from(byte & 15)]));
-    }
-    text
+    let uuid = Uuid::from_bytes(*bytes).hyphenated();
+    uuid.encode_lower(&mut Uuid::encode_buffer()).to_owned()
+}
+
+/// Returns the ranges of stored ids that can start with `prefix`, each with whether it is a range of UUIDs. There is one
+/// for each encoding: a UUID, text after one zero byte, and text after two.
+#[cfg(any(feature = "postgres", feature = "sqlite"))]
+pub(crate) fn ranges_of(prefix: &str) -> Vec<(Vec<u8>, Vec<u8>, bool)> {
+    let filled = |rest: &str| uuid_bytes(&format!("{prefix}{}", rest.get(prefix.len()..)?));
+    let first = filled("00000000-0000-0000-0000-000000000000");
+    let uuids = first.zip(filled("ffffffff-ffff-ffff-ffff-ffffffffffff"));
+    let uuids = uuids.map(|(first, last)| (first.to_vec(), last.to_vec(), true));
+    let texts = |zeros: &[u8]| {
+        let first = [zeros, prefix.as_bytes()].concat();
+        // UTF-8 never contains the byte 0xff, so this bound is above every id with the prefix.
+        let last = [&first[..], &[0xff]].concat();
+        (first, last, false)
+    };
+    let padded = (!prefix.is_empty()).then(|| texts(&[0, 0]));
+    // No id contains NUL. After one zero byte, such a prefix would match the ids in the padded encoding.
+    let plain = (!prefix.starts_with('\0')).then(|| texts(&[0]));
+    [uuids, plain, padded].into_iter().flatten().collect()
 }
 
 #[cfg(test)]

@@ -10,7 +10,7 @@ use sqlx::Row;
 use sqlx::postgres::PgRow;
 
 use super::{Operator, rows};
-use crate::ids::uuid_bytes;
+use crate::ids::ranges_of;
 use crate::postgres::connection::admin_query::AdminQuery;
 use crate::postgres::encoding::args::{Binds, decode_id, encode_id};
 use crate::postgres::encoding::event_columns::envelope;
@@ -31,7 +31,7 @@ pub(super) async fn search(
                 Binds::default().bind("ids", ids),
             )
         }
-        EventSearch::Prefix(prefix) => (&store.db.sql.events_between, ranges_of(prefix)),
+        EventSearch::Prefix(prefix) => (&store.db.sql.events_between, prefix_binds(prefix)),
         EventSearch::Newest(after) => {
             let before = upper_bound(after)?;
             (
@@ -110,24 +110,8 @@ fn read(row: &PgRow) -> sqlx::Result<(Vec<u8>, Option<StoredEvent>)> {
     Ok((row.try_get("id")?, event.ok()))
 }
 
-/// Binds the ranges of stored ids that can start with `prefix`. There is one range for each encoding in `crate::ids`: a
-/// UUID, text after one zero byte, and text after two zero bytes.
-fn ranges_of(prefix: &str) -> Binds {
-    let filled = |rest: &str| uuid_bytes(&format!("{prefix}{}", rest.get(prefix.len()..)?));
-    let first = filled("00000000-0000-0000-0000-000000000000");
-    let uuids = first.zip(filled("ffffffff-ffff-ffff-ffff-ffffffffffff"));
-    let uuids = uuids.map(|(first, last)| (first.to_vec(), last.to_vec(), true));
-    let texts = |zeros: &[u8]| {
-        let first = [zeros, prefix.as_bytes()].concat();
-        let last = [&first[..], &[0xff]].concat();
-        (first, last, false)
-    };
-    let padded = (!prefix.is_empty()).then(|| texts(&[0, 0]));
-    // Skip this range if the prefix starts with a NUL character, which no id contains. The range would begin with two
-    // zero bytes, and would wrongly match the ids that are stored in the padded encoding.
-    let plain = (!prefix.starts_with('\0')).then(|| texts(&[0]));
-    let (firsts, lasts, uuids): (Vec<_>, Vec<_>, Vec<_>) =
-        [uuids, plain, padded].into_iter().flatten().collect();
+fn prefix_binds(prefix: &str) -> Binds {
+    let (firsts, lasts, uuids): (Vec<_>, Vec<_>, Vec<_>) = ranges_of(prefix).into_iter().collect();
     Binds::default()
         .bind("firsts", firsts)
         .bind("lasts", lasts)

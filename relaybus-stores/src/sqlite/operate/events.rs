@@ -8,7 +8,7 @@ use sqlx::sqlite::SqliteRow;
 use super::Operator;
 use super::cursor::{PageCursor, page_of, rows_for};
 use super::rows::stored_event;
-use crate::ids::uuid_bytes;
+use crate::ids::ranges_of;
 use crate::sqlite::encoding::args::{Binds, decode_id, encode_id, integer, json_array};
 
 /// The prefix of the pagination cursors of the newest-first event list. It lets the list reject another list's cursor.
@@ -57,26 +57,6 @@ async fn by_prefix(store: &Operator, prefix: &str, limit: usize) -> Result<Vec<S
     }
     events.retain(|event| event.envelope.id.as_str().starts_with(prefix));
     Ok(events)
-}
-
-/// Returns the byte ranges that contain the stored ids starting with `prefix`, each with whether it is a range of
-/// UUIDs. There are several, because `ids.rs` encodes UUIDs and other ids differently.
-fn ranges_of(prefix: &str) -> Vec<(Vec<u8>, Vec<u8>, bool)> {
-    let filled = |rest: &str| uuid_bytes(&format!("{prefix}{}", rest.get(prefix.len()..)?));
-    let low = filled("00000000-0000-0000-0000-000000000000");
-    let uuids = low.zip(filled("ffffffff-ffff-ffff-ffff-ffffffffffff"));
-    let mut ranges = Vec::from_iter(uuids.map(|(low, high)| (low.to_vec(), high.to_vec(), true)));
-    let texts = |zeros: &[u8]| {
-        let low = [zeros, prefix.as_bytes()].concat();
-        // UTF-8 never contains the byte 0xff, so this bound is above every id with the prefix.
-        let high = [&low[..], &[0xff]].concat();
-        (low, high, false)
-    };
-    ranges.push(texts(&[0]));
-    if !prefix.is_empty() {
-        ranges.push(texts(&[0, 0]));
-    }
-    ranges
 }
 
 async fn newest(store: &Operator, after: Option<&str>, limit: usize) -> Result<Page<StoredEvent>> {
