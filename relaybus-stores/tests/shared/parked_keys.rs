@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Instant;
 
-use relaybus::store::operate::{Change, Step};
+use relaybus::store::operate::{Change, Listing, Step};
 use relaybus::store::{
     ClaimRequest, Completed, EventStore, HandlerSlots, Run, RunPart, Settlement, TurnRequest,
 };
@@ -94,7 +94,8 @@ pub(crate) async fn an_unreadable_event_parks_its_key<S: EventStore>(
     worker.complete(&run[0], at(1)).await;
     assert!(worker.claim_runs(10, 10, at(2)).await.is_empty());
     let admin = &*store.parts().admin;
-    let parked = admin.parked(&handler("h"), None, 10).await.unwrap().items;
+    let listing = Listing::Parked(handler("h"));
+    let parked = admin.page(&listing, None, 10).await.unwrap().items;
     assert_eq!(parked.len(), 1);
     assert_eq!(parked[0].id.to_string(), "h#k2");
     let discard = Step {

@@ -221,7 +221,7 @@ impl Admin {
             ));
         }
         let (handler, after) = (query.handler.as_ref(), query.after.as_deref());
-        let listing = |handler| Source::Listing(query.listing(handler));
+        let listing = |handler| query.listing(handler);
         self.across(handler, after, limit, listing, |one| query.has(one))
             .await
     }
@@ -248,7 +248,7 @@ impl Admin {
         handler: Option<&HandlerId>,
         after: Option<&str>,
         limit: usize,
-        source: impl Fn(HandlerId) -> Source,
+        listing: impl Fn(HandlerId) -> Listing,
         wanted: impl Fn(&Delivery) -> bool,
     ) -> Result<Page<Delivery>> {
         let limit = limit.clamp(1, MAX_PAGE);
@@ -262,7 +262,7 @@ impl Admin {
         handlers.retain(|handler| handler.as_str() >= begins);
         let (mut items, mut passed) = (Vec::new(), 0);
         for handler in handlers {
-            let source = source(handler.clone());
+            let listing: Listing = listing(handler.clone());
             let mut next = Some(if handler == begins { place } else { "" }.to_owned());
             while let Some(place) = next {
                 if items.len() >= limit || passed >= PASSED_OVER {
@@ -278,10 +278,7 @@ impl Admin {
                 } else {
                     limit.max(50)
                 };
-                let mut page = match &source {
-                    Source::Listing(listing) => self.store().page(listing, after, asked).await?,
-                    Source::Parked(handler) => self.store().parked(handler, after, asked).await?,
-                };
+                let mut page = self.store().page(&listing, after, asked).await?;
                 let read = if page.next.is_some() {
                     asked
                 } else {
@@ -433,13 +430,6 @@ impl Admin {
             }
         }
     }
-}
-
-/// A list of one handler's deliveries that a store can page through.
-pub(super) enum Source {
-    Listing(Listing),
-    /// The dead letters that park their keys.
-    Parked(HandlerId),
 }
 
 /// How long a delivery has been due.

@@ -5,7 +5,6 @@ use std::collections::HashSet;
 
 use serde::Serialize;
 
-use super::deliveries::Source;
 use super::handle::Admin;
 use crate::clock::Timestamp;
 use crate::error::Result;
@@ -94,11 +93,9 @@ impl Admin {
         if let Some(cursor) = page.next.as_deref().filter(is_past_parked)
             && page.items.len() < limit
         {
-            let (room, source) = (limit - page.items.len(), |id| {
-                Source::Listing(Listing::Failing(id))
-            });
+            let room: usize = limit - page.items.len();
             let failing = self
-                .across(handler, Some(cursor), room, source, |_| true)
+                .across(handler, Some(cursor), room, Listing::Failing, |_| true)
                 .await?;
             page.items.extend(failing.items);
             page.next = failing.next;
@@ -206,7 +203,7 @@ impl Admin {
         limit: usize,
     ) -> Result<Page<Delivery>> {
         let mut page = self
-            .across(handler, after, limit, Source::Parked, |_| true)
+            .across(handler, after, limit, Listing::Parked, |_| true)
             .await?;
         page.next = Some(match page.next {
             Some(cursor) => format!("{PARKED}{cursor}"),
@@ -226,7 +223,8 @@ impl Admin {
             blocking.truncate(WORST);
         }
         if !queue.dead.is_zero() {
-            blocking.extend(store.parked(&queue.handler, None, WORST).await?.items);
+            let listing = Listing::Parked(queue.handler.clone());
+            blocking.extend(store.page(&listing, None, WORST).await?.items);
         }
         blocking.extend(self.heads_not_due(queue, now).await?);
         self.held_by(blocking).await

@@ -18,12 +18,8 @@ impl Admin {
         let Some(age) = age else { return Ok(0) };
         let (until, mut count) = (now.before(age).max(Timestamp::EPOCH), 0);
         for handler in self.handlers_with_deliveries().await? {
-            let parks = !self
-                .store()
-                .parked(&handler, None, 1)
-                .await?
-                .items
-                .is_empty();
+            let parked = Listing::Parked(handler.clone());
+            let parks = !self.store().page(&parked, None, 1).await?.items.is_empty();
             let selection = DeadLetters::of(handler).until(until);
             count += if parks {
                 self.count_where(&selection, |letter| !letter.is_parked)

@@ -61,7 +61,7 @@ impl Operator {
                     left = left.saturating_sub(1);
                     let (cursor, row) = index_range.read(&document)?;
                     if Some(&cursor) > after.as_ref() {
-                        found.push((cursor, row));
+                        found.push((row, cursor));
                     }
                 }
                 if left == 0 {
@@ -69,12 +69,10 @@ impl Operator {
                 }
             }
         }
-        found.sort_by(|a, b| a.0.cmp(&b.0));
-        let last = found.get(limit - 1).filter(|_| found.len() > limit);
-        let next =
-            last.map(|(cursor, _)| Vec::from_iter(cursor.iter().map(i64::to_string)).join("."));
-        let items = found.into_iter().take(limit).map(|(_, row)| row).collect();
-        Ok(Page { items, next })
+        found.sort_by(|a, b| a.1.cmp(&b.1));
+        let text =
+            |cursor: &PageCursor| Vec::from_iter(cursor.iter().map(i64::to_string)).join(".");
+        Ok(Page::of(found, limit, text))
     }
 }
 

@@ -189,15 +189,6 @@ impl AdminStore for Operator {
         self.with_query_permit(self.read_page(listing, after, limit))
     }
 
-    fn parked<'a>(
-        &'a self,
-        handler: &'a HandlerId,
-        after: Option<&'a str>,
-        limit: usize,
-    ) -> Answer<'a, Page<Delivery>> {
-        self.with_query_permit(self.read_parked(handler, after, limit))
-    }
-
     fn locate<'a>(&'a self, event: &'a EventId) -> Answer<'a, Option<Located>> {
         self.with_query_permit(self.read_located(event))
     }

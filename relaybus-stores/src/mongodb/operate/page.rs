@@ -5,7 +5,6 @@ use std::collections::HashMap;
 
 use mongodb::bson::doc;
 use relaybus::event::EventType;
-use relaybus::registry::HandlerId;
 use relaybus::store::DeliveryStatus;
 use relaybus::store::operate::{Delivery, Failure, Listing, Page};
 use relaybus::{Result, observe::ErrorInfo};
@@ -31,25 +30,6 @@ impl Operator {
                 after,
                 limit,
             )
-            .await?;
-        let items = self.deliveries(items).await?;
-        Ok(Page { items, next })
-    }
-
-    pub(super) async fn read_parked(
-        &self,
-        handler: &HandlerId,
-        after: Option<&str>,
-        limit: usize,
-    ) -> Result<Page<Delivery>> {
-        let parked = IndexRange {
-            index: "next_keyed",
-            filter: doc! { "h": handler.as_str(), "d": PARKED },
-            order: &["l", "n"],
-            direction: 1,
-        };
-        let Page { items, next } = self
-            .page_of(vec![parked], doc! { "$unset": ["p", "hd"] }, after, limit)
             .await?;
         let items = self.deliveries(items).await?;
         Ok(Page { items, next })
@@ -108,6 +88,10 @@ fn index_ranges(listing: &Listing) -> Vec<IndexRange> {
         Listing::Failing(handler) => {
             let filter = doc! { "h": handler.as_str(), "d": unparked, "a": { "$gt": 0 } };
             vec![forwards("failing", filter, &["d", "n"])]
+        }
+        Listing::Parked(handler) => {
+            let filter = doc! { "h": handler.as_str(), "d": PARKED };
+            vec![forwards("next_keyed", filter, &["l", "n"])]
         }
         Listing::Dead(range) => vec![IndexRange {
             direction: -1,

@@ -50,16 +50,9 @@ pub(super) async fn search(
     let found = AdminQuery::new("read events", statement, binds)
         .fetch(&store.db.connections, read)
         .await?;
-    let has_more = found.len() > limit;
-    let last = found.get(limit - 1).filter(|_| has_more);
-    Ok(Page {
-        next: last.map(|(id, _)| encode_cursor(id)),
-        items: found
-            .into_iter()
-            .take(limit)
-            .filter_map(|row| row.1)
-            .collect(),
-    })
+    let Page { items, next } = Page::of(found, limit, |id| encode_cursor(id));
+    let items = items.into_iter().flatten().collect();
+    Ok(Page { items, next })
 }
 
 pub(super) async fn ids_of_key(
@@ -94,9 +87,9 @@ fn upper_bound(cursor: Option<&str>) -> Result<Vec<u8>> {
     }
 }
 
-/// Decodes a row into the stored id and the event. The event is `None` if another program wrote a row that cannot be
+/// Decodes a row into the event and its stored id. The event is `None` if another program wrote a row that cannot be
 /// decoded.
-fn read(row: &PgRow) -> sqlx::Result<(Vec<u8>, Option<StoredEvent>)> {
+fn read(row: &PgRow) -> sqlx::Result<(Option<StoredEvent>, Vec<u8>)> {
     let list = |column: &str| rows::handlers(row, column);
     let (handlers, removed, handed_over) =
         (list("handlers")?, list("removed")?, list("handed_over")?);
@@ -107,7 +100,7 @@ fn read(row: &PgRow) -> sqlx::Result<(Vec<u8>, Option<StoredEvent>)> {
         removed,
         handed_over,
     });
-    Ok((row.try_get("id")?, event.ok()))
+    Ok((event.ok(), row.try_get("id")?))
 }
 
 fn prefix_binds(prefix: &str) -> Binds {

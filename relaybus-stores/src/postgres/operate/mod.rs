@@ -41,7 +41,6 @@ mod held_locks;
 mod listing;
 mod locate;
 mod page;
-mod parked;
 mod pauses;
 mod queues;
 mod reports;
@@ -148,15 +147,6 @@ impl AdminStore for Operator {
         limit: usize,
     ) -> Answer<'a, Page<Delivery>> {
         self.answer(page::read(self, listing, after, limit))
-    }
-
-    fn parked<'a>(
-        &'a self,
-        handler: &'a HandlerId,
-        after: Option<&'a str>,
-        limit: usize,
-    ) -> Answer<'a, Page<Delivery>> {
-        self.answer(parked::page(self, handler, after, limit))
     }
 
     fn locate<'a>(&'a self, event: &'a EventId) -> Answer<'a, Option<Located>> {

@@ -26,14 +26,19 @@ pub(super) async fn read(
         query = query.timeout_for(Counting::Exact);
     }
     let found = query.fetch(&store.db.connections, |row| {
-        Ok((rows::delivery(row)?, row.try_get("sequence")?))
+        let delivery: Delivery = rows::delivery(row)?;
+        let cursor = PageCursor {
+            error_id: delivery.error_id.map_or(0, |id| id.0),
+            at: delivery.died_at.unwrap_or(delivery.due_at),
+            sequence: row.try_get("sequence")?,
+            id: match listing {
+                Listing::Parked(_) => row.try_get("key_number")?,
+                _ => delivery.position,
+            },
+        };
+        Ok((delivery, cursor))
     });
-    let found: Vec<(Delivery, i64)> = found.await?;
-    let last = found.get(limit - 1).filter(|_| found.len() > limit);
-    Ok(Page {
-        next: last.map(|(delivery, sequence)| PageCursor::text(delivery, *sequence)),
-        items: found.into_iter().take(limit).map(|row| row.0).collect(),
-    })
+    Ok(Page::of(found.await?, limit, PageCursor::text))
 }
 
 fn statement<'s>(
@@ -52,6 +57,10 @@ fn statement<'s>(
         Listing::Key(handler, key) => {
             let binds = of(handler).bind("key", key_hash(key.as_str()));
             (&sql.page_key, binds.bind("sequence", cursor.sequence))
+        }
+        Listing::Parked(handler) => {
+            let binds = of(handler).bind("key", cursor.id);
+            (&sql.page_parked, binds.bind("sequence", cursor.sequence))
         }
         Listing::Dead(range) => {
             let end = (*range.died.end(), i64::MAX);
@@ -74,6 +83,7 @@ struct PageCursor {
     /// When the delivery was dead-lettered, or its due time if it is not a dead letter.
     at: Timestamp,
     sequence: i64,
+    /// The id of the delivery, or the hash of its key among parked dead letters.
     id: i64,
 }
 
@@ -85,10 +95,9 @@ impl PageCursor {
         id: i64::MIN,
     };
 
-    fn text(delivery: &Delivery, sequence: i64) -> String {
-        let kind = delivery.error_id.map_or(0, |id| id.0);
-        let at = delivery.died_at.unwrap_or(delivery.due_at).as_micros();
-        format!("{kind}_{at}_{sequence}_{}", delivery.position)
+    fn text(&self) -> String {
+        let at: i64 = self.at.as_micros();
+        format!("{}_{at}_{}_{}", self.error_id, self.sequence, self.id)
     }
 
     fn parse(text: &str) -> Option<Self> {

@@ -54,12 +54,6 @@ pub(super) fn rows_for(limit: usize) -> i64 {
 }
 
 /// Builds a page from the first `limit` rows. If there are more rows, the page gets the cursor of its last item.
-pub(super) fn page_of<T>(list: &str, mut rows: Vec<(T, PageCursor)>, limit: usize) -> Page<T> {
-    let has_more = rows.len() > limit;
-    rows.truncate(limit);
-    let last = rows.last().filter(|_| has_more);
-    Page {
-        next: last.map(|(_, cursor)| cursor.text(list)),
-        items: rows.into_iter().map(|(item, _)| item).collect(),
-    }
+pub(super) fn page_of<T>(list: &str, rows: Vec<(T, PageCursor)>, limit: usize) -> Page<T> {
+    Page::of(rows, limit, |cursor| cursor.text(list))
 }

@@ -149,15 +149,6 @@ impl AdminStore for Operator {
         Box::pin(page::page(self, listing, after, limit))
     }
 
-    fn parked<'a>(
-        &'a self,
-        handler: &'a HandlerId,
-        after: Option<&'a str>,
-        limit: usize,
-    ) -> Answer<'a, Page<Delivery>> {
-        Box::pin(parked::page(self, handler, after, limit))
-    }
-
     fn locate<'a>(&'a self, event: &'a EventId) -> Answer<'a, Option<Located>> {
         Box::pin(locate::locate(self, event))
     }

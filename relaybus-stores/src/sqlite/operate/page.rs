@@ -21,6 +21,7 @@ pub(super) async fn page(
         Listing::Unfinished(_) => "u",
         Listing::Key(..) => "k",
         Listing::Failing(_) => "f",
+        Listing::Parked(_) => "p",
         Listing::Dead(_) => "d",
         Listing::DeadInOrder(_) => "o",
     };
@@ -38,6 +39,7 @@ pub(super) async fn page(
         ),
         Listing::Key(handler, key) => (&sql.page_key, of(handler).with("key", key.as_str())),
         Listing::Failing(handler) => (&sql.page_failing, of(handler).with("due_at", due_at)),
+        Listing::Parked(handler) => (&sql.page_parked, of(handler)),
         Listing::DeadInOrder(range) => (&sql.page_dead_in_order, range_binds(range, i32::MIN)),
         Listing::Dead(range) => return page_by_error_group(store, list, range, after, limit).await,
     };
@@ -97,7 +99,7 @@ async fn page_by_error_group(
     Ok(page)
 }
 
-pub(super) fn with_cursor(row: &SqliteRow) -> sqlx::Result<(Delivery, PageCursor)> {
+fn with_cursor(row: &SqliteRow) -> sqlx::Result<(Delivery, PageCursor)> {
     let delivery = delivery(row)?;
     let follows: bool = row.try_get("follows")?;
     let cursor = PageCursor {

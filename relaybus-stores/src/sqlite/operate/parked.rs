@@ -15,34 +15,13 @@
 //! shown as a pending delivery that is never due, so that an operator can find it and use the admin action `run-now` or
 //! `give-up`.
 
-use relaybus::store::operate::{Delivery, Page};
-use relaybus::{Result, clock::Timestamp, registry::HandlerId};
+use relaybus::clock::Timestamp;
+use relaybus::store::operate::Delivery;
 use sqlx::sqlite::SqliteConnection;
 
 use super::Operator;
-use super::cursor::{PageCursor, page_of, rows_for};
-use super::page::with_cursor;
 use super::rows::dead_binds;
 use crate::sqlite::connection::call::{Call, run};
-use crate::sqlite::encoding::args::Binds;
-
-/// The prefix of the pagination cursors for parked dead letters. It lets this list reject another list's cursor.
-const LIST: &str = "p";
-
-pub(super) async fn page(
-    store: &Operator,
-    handler: &HandlerId,
-    after: Option<&str>,
-    limit: usize,
-) -> Result<Page<Delivery>> {
-    let after = PageCursor::read(LIST, after)?;
-    let binds = Binds::default()
-        .with("handler", handler.as_str())
-        .with("seq", after.map_or(i64::MIN, |after| after.seq))
-        .with("limit", rows_for(limit));
-    let rows = store.fetch(&store.db.sql.operate.page_parked, binds, with_cursor);
-    Ok(page_of(LIST, rows.await?, limit))
-}
 
 /// Unblocks the keys that these dead letters park, before they are requeued or discarded. It deletes each one's marker,
 /// the never-due row that blocks the key, and makes the key's earliest pending delivery its head.

@@ -258,7 +258,8 @@ pub async fn parking_races_with_publishers_and_requeues<F: StoreFactory>(f: &F) 
     let operate = async {
         let admin = &*other.parts().admin;
         while !is_done.get() {
-            let parked = admin.parked(&handler("h"), None, 10).await.unwrap().items;
+            let listing = Listing::Parked(handler("h"));
+            let parked = admin.page(&listing, None, 10).await.unwrap().items;
             let parked: Vec<_> = parked.into_iter().map(|letter| letter.id).collect();
             other.parts().requeue(&parked, at(1)).await.unwrap();
             tokio::task::yield_now().await;
@@ -291,9 +292,14 @@ pub async fn parking_races_with_publishers_and_requeues<F: StoreFactory>(f: &F) 
 impl<'f, F: StoreFactory> Rig<'f, F> {
     /// Returns the sorted event ids of a handler's parked dead letters, which it reads in pages of two.
     async fn parked(&self, name: &str) -> Vec<String> {
-        let (id, mut after, mut all) = (handler(name), None::<String>, Vec::<Delivery>::new());
+        let listing = Listing::Parked(handler(name));
+        let (mut after, mut all) = (None::<String>, Vec::<Delivery>::new());
         loop {
-            let page = self.admin().parked(&id, after.as_deref(), 2).await.unwrap();
+            let page = self
+                .admin()
+                .page(&listing, after.as_deref(), 2)
+                .await
+                .unwrap();
             assert!(page.items.iter().all(|letter| letter.is_parked));
             all.extend(page.items);
             after = page.next;

@@ -120,6 +120,10 @@ impl AdminStore for Mutant {
         after: Option<&'a str>,
         limit: usize,
     ) -> Answer<'a, Page<Delivery>> {
+        let limit: usize = match listing {
+            Listing::Parked(_) => self.unless(Fault::HidesParkedKeys, limit, 0),
+            _ => limit,
+        };
         let listing = match (self.fault, listing.clone()) {
             (Fault::RequeuesByTimeOfDeath, Listing::DeadInOrder(range)) => Listing::Dead(range),
             (Fault::TakesAllForFailing, Listing::Failing(handler)) => Listing::Unfinished(handler),
@@ -133,19 +137,6 @@ impl AdminStore for Mutant {
                 answer => answer,
             }
         })
-    }
-
-    fn parked<'a>(
-        &'a self,
-        handler: &'a HandlerId,
-        after: Option<&'a str>,
-        limit: usize,
-    ) -> Answer<'a, Page<Delivery>> {
-        self.inner.parts().admin.parked(
-            handler,
-            after,
-            self.unless(Fault::HidesParkedKeys, limit, 0),
-        )
     }
 
     fn rate_limits(&self) -> Answer<'_, Vec<relaybus::store::RateLimit>> {

@@ -59,15 +59,6 @@ impl AdminStore for MemoryParts {
         self.answer(move |state| state.page(listing, after, limit))
     }
 
-    fn parked<'a>(
-        &'a self,
-        handler: &'a HandlerId,
-        after: Option<&'a str>,
-        limit: usize,
-    ) -> Answer<'a, Page<Delivery>> {
-        self.answer(move |state| state.parked(handler, after, limit))
-    }
-
     fn locate<'a>(&'a self, event: &'a EventId) -> Answer<'a, Option<Located>> {
         self.answer(move |state| Ok(state.locate(event)))
     }

@@ -22,9 +22,10 @@ impl State {
         limit: usize,
     ) -> Result<Page<Delivery>> {
         let handler = match listing {
-            Listing::Unfinished(handler) | Listing::Key(handler, _) | Listing::Failing(handler) => {
-                handler
-            }
+            Listing::Unfinished(handler)
+            | Listing::Key(handler, _)
+            | Listing::Failing(handler)
+            | Listing::Parked(handler) => handler,
             Listing::Dead(range) | Listing::DeadInOrder(range) => &range.handler,
         };
         let ranked = self
@@ -32,18 +33,6 @@ impl State {
             .filter_map(|(place, row, delivery)| {
                 Some((rank(listing, place.position, row, delivery)?, place))
             });
-        page_of(ranked, after, limit, |place| self.show(place))
-    }
-
-    pub(super) fn parked(
-        &self,
-        handler: &HandlerId,
-        after: Option<&str>,
-        limit: usize,
-    ) -> Result<Page<Delivery>> {
-        let all = self.deliveries_of(handler);
-        let parked = all.filter(|(_, _, delivery)| delivery.status.is_parked());
-        let ranked = parked.map(|(place, ..)| ([0, 0, place.position], place));
         page_of(ranked, after, limit, |place| self.show(place))
     }
 
@@ -146,6 +135,7 @@ fn rank(
     match listing {
         Listing::Unfinished(_) => by_time,
         Listing::Failing(_) => by_time.filter(|_| row.key.is_some() && delivery.attempts > 0),
+        Listing::Parked(_) => delivery.status.is_parked().then_some(in_order),
         Listing::Key(_, key) => {
             (is_unfinished && row.key.as_ref() == Some(key)).then_some(in_order)
         }

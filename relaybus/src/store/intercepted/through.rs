@@ -197,7 +197,6 @@ impl<I: Interceptor> AdminStore for Through<I> {
         fn statistics(now: Timestamp) -> Statistics;
         fn backlog() -> Vec<HandlerBacklog>;
         fn page(listing: &'a Listing, after: Option<&'a str>, limit: usize) -> Page<Delivery>;
-        fn parked(handler: &'a HandlerId, after: Option<&'a str>, limit: usize) -> Page<Delivery>;
         fn locate(event: &'a EventId) -> Option<Located>;
         fn locate_deliveries(ids: &'a [DeliveryId]) -> Vec<Delivery>;
         fn chain(delivery: &'a Delivery) -> Option<Chain>;

@@ -148,15 +148,6 @@ pub trait AdminStore: Send + Sync {
         limit: usize,
     ) -> Answer<'a, Page<Delivery>>;
 
-    /// Returns a page of up to `limit` dead letters of `handler` that park their keys, in any stable order. `after` is
-    /// as for [`page`](Self::page). A store may omit a dead letter that is not the first delivery of its key.
-    fn parked<'a>(
-        &'a self,
-        handler: &'a HandlerId,
-        after: Option<&'a str>,
-        limit: usize,
-    ) -> Answer<'a, Page<Delivery>>;
-
     /// Looks up an event together with its unfinished and dead-lettered deliveries.
     fn locate<'a>(&'a self, event: &'a EventId) -> Answer<'a, Option<Located>>;
 

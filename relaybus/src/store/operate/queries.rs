@@ -60,6 +60,9 @@ pub enum Listing {
     /// attempt limit, earliest due time first. A store may omit deliveries that wait for an earlier one with the same
     /// key.
     Failing(HandlerId),
+    /// A handler's dead letters that park their keys, in any stable order. A store may omit a dead letter that is not
+    /// the first delivery of its key.
+    Parked(HandlerId),
     /// Dead letters, sorted by error group. Within each group, the most recently dead-lettered delivery comes
     /// first.
     Dead(DeadRange),
@@ -105,6 +108,19 @@ pub struct Page<T> {
     pub items: Vec<T>,
     /// The cursor for the next page, or `None` on the last page.
     pub next: Option<String>,
+}
+
+impl<T> Page<T> {
+    /// Builds a page from up to `limit + 1` rows, each with its place in the list. If there are more than `limit`, this
+    /// drops the rest, and passes the last remaining place to `cursor`.
+    pub fn of<P>(mut rows: Vec<(T, P)>, limit: usize, cursor: impl FnOnce(&P) -> String) -> Self {
+        let has_more: bool = rows.len() > limit;
+        rows.truncate(limit);
+        Self {
+            next: rows.last().filter(|_| has_more).map(|row| cursor(&row.1)),
+            items: rows.into_iter().map(|row| row.0).collect(),
+        }
+    }
 }
 
 /// Not public API. The error with which the included stores reject a cursor that is not a [`Page::next`] of the list.
