@@ -10,30 +10,23 @@ use smallvec::SmallVec;
 use super::state::{Delivery, EventRow, Place, State, Status};
 use crate::envelope::{Envelope, RawPayload};
 use crate::store::{
-    DeliveryCursor, DeliveryId, DeliveryPage, DeliveryQuery, DeliveryRecord, DeliveryStatus,
-    EventPage, EventQuery, LeaseToken, MAX_PAGE, PurgeRequest, Purged,
+    DeliveryId, DeliveryPage, DeliveryQuery, DeliveryRecord, DeliveryStatus, EventPage, EventQuery,
+    LeaseToken, MAX_PAGE, PurgeRequest, Purged,
 };
 
 impl State {
     pub(super) fn list(&self, query: &DeliveryQuery) -> DeliveryPage {
         let limit = query.limit.clamp(1, MAX_PAGE);
-        let (mut page, mut last) = (DeliveryPage::default(), None);
+
         let start = query
             .after
             .as_ref()
             .map_or(i64::MIN, |cursor| cursor.position);
-        for (&position, row) in self.events.range(start..) {
-            for delivery in self.matching(query, position, row) {
-                if page.deliveries.len() == limit {
-                    page.next = last;
-                    return page;
-                }
-                page.deliveries.push(self.record(row, delivery));
-                let handler = self.queues[delivery.queue].handler.clone();
-                last = Some(DeliveryCursor { position, handler });
-            }
-        }
-        page
+        let rows = self.events.range(start..).flat_map(|(&position, row)| {
+            let found = self.matching(query, position, row).into_iter();
+            found.map(move |delivery| (position, self.record(row, delivery)))
+        });
+        DeliveryPage::of(rows.take(limit + 1).collect(), limit)
     }
 
     pub(super) fn list_events(&self, query: &EventQuery) -> EventPage {

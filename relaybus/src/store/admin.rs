@@ -184,6 +184,31 @@ pub struct DeliveryPage {
     pub next: Option<DeliveryCursor>,
 }
 
+impl DeliveryPage {
+    /// Builds a page from the deliveries that a store has read, in order, each with its [position](DeliveryCursor::position).
+    ///
+    /// The store should read more than `limit` if it has them. This function then drops the rest and sets the cursor.
+    #[must_use]
+    pub fn of(mut rows: Vec<(i64, DeliveryRecord)>, limit: usize) -> Self {
+        let cursor = |(position, record): &(i64, DeliveryRecord)| DeliveryCursor {
+            position: *position,
+            handler: record.id.handler().clone(),
+        };
+        let mut next: Option<DeliveryCursor> = None;
+        if let Some(first_omitted) = rows.get(limit).map(cursor) {
+            // Two publishers may have assigned the same position. If the page ended between two deliveries with equal
+            // cursors, the next page would skip the second.
+            let last = rows[..limit]
+                .iter()
+                .rposition(|row| cursor(row) != first_omitted);
+            rows.truncate(last.map_or(limit, |last| last + 1));
+            next = rows.last().map(cursor);
+        }
+        let deliveries = rows.into_iter().map(|row| row.1).collect();
+        Self { deliveries, next }
+    }
+}
+
 /// One entry in a list of deliveries.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]

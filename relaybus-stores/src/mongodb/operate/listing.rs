@@ -48,19 +48,11 @@ impl Operator {
                     .filter(|(_, one)| query.status.is_none_or(|status| status == one.status)),
             );
         }
-        found.sort_by(|a, b| (&a.0, &a.1.id).cmp(&(&b.0, &b.1.id)));
+        found.sort_by(|a, b| (a.0, &a.1.id).cmp(&(b.0, &b.1.id)));
         found.dedup_by(|a, b| a.1.id == b.1.id);
-        let mut next = None;
-        if let Some((first_omitted, _)) = found.get(limit) {
-            // A cursor consists of a handler and an event's position in the storage order, and two publishers may have
-            // assigned the same position. Do not end the page between two deliveries with equal cursors, because the
-            // next page would skip the second.
-            let before = found.partition_point(|(cursor, _)| cursor < first_omitted);
-            found.truncate(if before == 0 { limit } else { before });
-            next = found.last().map(|(cursor, _)| cursor.clone());
-        }
-        let mut deliveries: Vec<DeliveryRecord> = found.into_iter().map(|(_, one)| one).collect();
-        let ids = deliveries
+        let mut page = DeliveryPage::of(found, limit);
+        let ids = page
+            .deliveries
             .iter()
             .map(|one| event_id(one.id.event_id()))
             .collect();
@@ -69,10 +61,10 @@ impl Operator {
             .into_iter()
             .filter_map(|row| row.event_id.zip(row.stored_at))
             .collect();
-        for one in &mut deliveries {
+        for one in &mut page.deliveries {
             one.stored_at = stored.get(one.id.event_id()).copied().unwrap_or(one.due_at);
         }
-        Ok(DeliveryPage { deliveries, next })
+        Ok(page)
     }
 
     /// Builds one query for each requested delivery state. Each returns the first matches in list order, at least one
@@ -182,9 +174,9 @@ fn conditions(query: &DeliveryQuery, state: Document) -> Vec<Document> {
     all
 }
 
-/// Converts a document into its list cursor and its delivery record. The record's `stored_at` is a placeholder, which
+/// Converts a document into its position and its delivery record. The record's `stored_at` is a placeholder, which
 /// the caller replaces with the time from the event's document.
-fn record(row: Row, processing: &Processing) -> Option<(DeliveryCursor, DeliveryRecord)> {
+fn record(row: Row, processing: &Processing) -> Option<(i64, DeliveryRecord)> {
     let id = row.delivery_id()?;
     let (due_at, is_parked) = (row.shown_due_at(), row.is_parked());
     let lease = processing
@@ -203,9 +195,5 @@ fn record(row: Row, processing: &Processing) -> Option<(DeliveryCursor, Delivery
     record.attempts = row.attempts;
     record.ended_at = row.died_at.or(row.completed_at);
     record.last_error = row.error;
-    let cursor = DeliveryCursor {
-        position: row.position,
-        handler: row.handler?,
-    };
-    Some((cursor, record))
+    Some((row.position, record))
 }

@@ -5,30 +5,22 @@
 
 use relaybus::store::operate::largest_body;
 use relaybus::store::{
-    DeliveryCursor, DeliveryId, DeliveryPage, DeliveryQuery, DeliveryRecord, DeliveryStatus,
-    EventPage, EventQuery, MAX_PAGE,
+    DeliveryPage, DeliveryQuery, DeliveryRecord, DeliveryStatus, EventPage, EventQuery, MAX_PAGE,
 };
-use relaybus::{
-    Result,
-    clock::Timestamp,
-    event::{EventId, EventType, OrderingKey},
-    registry::HandlerId,
-};
+use relaybus::{Result, clock::Timestamp, event::EventType};
 use sqlx::Row;
 use sqlx::postgres::PgRow;
 
-use super::Operator;
-use crate::postgres::encoding::args::{Binds, Time, decode_id, encode_id, key_hash};
-use crate::postgres::encoding::decode::each_row;
+use super::{Operator, rows};
+use crate::postgres::encoding::args::{Binds, Time, encode_id, key_hash};
+use crate::postgres::encoding::decode::{self, each_row};
 use crate::postgres::encoding::event_columns::envelope;
-use crate::postgres::error::store_error;
 
 const LISTING: &str = "list deliveries";
 const LISTING_EVENTS: &str = "list events";
 
 impl Operator {
     pub(crate) async fn deliveries_page(&self, query: &DeliveryQuery) -> Result<DeliveryPage> {
-        let failed = |error| store_error(LISTING, error);
         let handler = match &query.handler {
             Some(name) => match self.db.schema.known_handler(name).await? {
                 Some(number) => Some(number),
@@ -44,7 +36,7 @@ impl Operator {
             &self.db.sql.list
         };
         let key = query.key.as_ref().map(|key| key.as_str());
-        let limit = query.limit.max(1);
+        let limit = query.limit.clamp(1, MAX_PAGE);
         let mut binds = Binds::default()
             .bind(
                 "after",
@@ -70,18 +62,7 @@ impl Operator {
             }
         }
         let rows = self.db.connections.fetch(LISTING, text, binds).await?;
-        let mut page = DeliveryPage::default();
-        let mut last = None;
-        for row in rows.iter().take(limit) {
-            let (position, record) = record(row).map_err(failed)?;
-            last = Some(DeliveryCursor {
-                position,
-                handler: record.id.handler().clone(),
-            });
-            page.deliveries.push(record);
-        }
-        page.next = last.filter(|_| rows.len() > limit);
-        Ok(page)
+        Ok(DeliveryPage::of(each_row(LISTING, &rows, record)?, limit))
     }
 
     pub(crate) async fn events_page(&self, query: &EventQuery) -> Result<EventPage> {
@@ -109,33 +90,21 @@ impl Operator {
 
 /// Decodes a row of the statement `list` or `list_dead` into the delivery's id, for the page's cursor, and its record.
 fn record(row: &PgRow) -> sqlx::Result<(i64, DeliveryRecord)> {
-    let id: i64 = row.try_get("id")?;
-    let event: &[u8] = row.try_get_unchecked("event_id")?;
-    // An id that another program wrote may not be decodable. Show its raw bytes in that case.
-    let event = decode_id(event).unwrap_or_else(|| format!("{event:02x?}"));
-    let handler: String = row.try_get_unchecked("name")?;
-    let event_type: String = row.try_get_unchecked("type")?;
-    let key: Option<String> = row.try_get_unchecked("key")?;
-    let due_at: Time = row.try_get_unchecked("available_at")?;
-    let created_at: Time = row.try_get_unchecked("created_at")?;
+    let mut record = DeliveryRecord::new(
+        rows::delivery_id(row, "name")?,
+        EventType::stored(row.try_get_unchecked::<String, _>("type")?),
+        decode::time(row, "available_at")?,
+        decode::time(row, "created_at")?,
+    );
     let (dead, completed): (bool, bool) = (
         row.try_get_unchecked("dead")?,
         row.try_get_unchecked("completed")?,
     );
     let epoch: Option<i64> = row.try_get_unchecked("epoch")?;
     let ended: Option<Time> = row.try_get_unchecked("ended")?;
-    let (lane, claims): (i16, i32) = (
-        row.try_get_unchecked("lane")?,
-        row.try_get_unchecked("claims")?,
-    );
-    let name = DeliveryId::new(HandlerId::stored(handler), EventId::stored(event));
-    let mut record = DeliveryRecord::new(
-        name,
-        EventType::stored(event_type),
-        due_at.into(),
-        created_at.into(),
-    );
-    record.key = key.map(OrderingKey::stored);
+    let lane: i16 = row.try_get_unchecked("lane")?;
+    let claims: i32 = row.try_get_unchecked("claims")?;
+    record.key = decode::key(row)?;
     record.attempts = u32::try_from(row.try_get_unchecked::<i32, _>("attempts")?).unwrap_or(0);
     record.is_parked = row.try_get_unchecked("is_parked")?;
     record.last_error = row.try_get_unchecked("last_error")?;
@@ -151,5 +120,5 @@ fn record(row: &PgRow) -> sqlx::Result<(i64, DeliveryRecord)> {
     if let (DeliveryStatus::Processing, Some(epoch)) = (record.status, epoch) {
         record.token = Some(format!("{lane}:{epoch}:{claims}"));
     }
-    Ok((id, record))
+    Ok((row.try_get("id")?, record))
 }

@@ -13,11 +13,8 @@ use crate::postgres::encoding::decode::{handler, key, time};
 
 /// Decodes a delivery from a row with the columns of the SQL fragment `delivery_columns` in `queries.sql`.
 pub(super) fn delivery(row: &PgRow) -> sqlx::Result<Delivery> {
-    let event: &[u8] = row.try_get("event_id")?;
-    // An id that another program wrote may not be decodable. Show its raw bytes in that case.
-    let event = decode_id(event).unwrap_or_else(|| format!("{event:02x?}"));
     let mut delivery = Delivery::new(
-        DeliveryId::new(handler(row, "handler")?, EventId::stored(event)),
+        delivery_id(row, "handler")?,
         EventType::stored(row.try_get::<String, _>("type")?),
         time(row, "available_at")?,
         time(row, "created_at")?,
@@ -42,6 +39,16 @@ pub(super) fn delivery(row: &PgRow) -> sqlx::Result<Delivery> {
         delivery.status = DeliveryStatus::Processing;
     }
     Ok(delivery)
+}
+
+pub(super) fn delivery_id(row: &PgRow, handler_column: &str) -> sqlx::Result<DeliveryId> {
+    let event: &[u8] = row.try_get("event_id")?;
+    // An id that another program wrote may not be decodable. Show its raw bytes in that case.
+    let event = decode_id(event).unwrap_or_else(|| format!("{event:02x?}"));
+    Ok(DeliveryId::new(
+        handler(row, handler_column)?,
+        EventId::stored(event),
+    ))
 }
 
 pub(super) fn handlers(row: &PgRow, column: &str) -> sqlx::Result<Vec<HandlerId>> {

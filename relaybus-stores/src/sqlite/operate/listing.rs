@@ -6,8 +6,8 @@
 
 use relaybus::store::operate::largest_body;
 use relaybus::store::{
-    DeliveryCursor, DeliveryId, DeliveryPage, DeliveryQuery, DeliveryRecord, DeliveryStatus,
-    EventPage, EventQuery, LeaseToken, MAX_PAGE, lane_of,
+    DeliveryId, DeliveryPage, DeliveryQuery, DeliveryRecord, DeliveryStatus, EventPage, EventQuery,
+    LeaseToken, MAX_PAGE, lane_of,
 };
 use relaybus::{
     Envelope, Result,
@@ -19,7 +19,6 @@ use sqlx::Row;
 use sqlx::sqlite::SqliteRow;
 
 use super::Operator;
-use crate::sqlite::connection::call::rows;
 use crate::sqlite::encoding::args::{Binds, decode_id, encode_id};
 use crate::sqlite::sql::statuses;
 use crate::statements::Statement;
@@ -62,26 +61,9 @@ impl Operator {
         if let Some(event_type) = &query.event_type {
             binds.push("type", event_type.as_str());
         }
-        let outcomes = self
-            .db
-            .connections
-            .read(&self.list_of(query), binds)
-            .await?;
-        let rows = rows(&outcomes);
-        let mut page = DeliveryPage::default();
-        let mut last = 0;
-        for row in rows.iter().take(limit) {
-            let (position, record) = self.db.connections.column(record(row))?;
-            last = position;
-            page.deliveries.push(record);
-        }
-        if rows.len() > limit {
-            page.next = page.deliveries.last().map(|record| DeliveryCursor {
-                position: last,
-                handler: record.id.handler().clone(),
-            });
-        }
-        Ok(page)
+        let statement: Statement = self.list_of(query);
+        let rows = self.db.connections.read_all(&statement, binds, record);
+        Ok(DeliveryPage::of(rows.await?, limit))
     }
 
     pub(crate) async fn events_page(&self, query: &EventQuery) -> Result<EventPage> {

@@ -171,13 +171,12 @@ fn page_of<R, T>(
     let after = after.map(read_rank).transpose()?;
     let mut found: Vec<_> = ranked.filter(|(rank, _)| Some(*rank) > after).collect();
     found.sort_unstable_by_key(|(rank, _)| *rank);
-    let has_more = found.len() > limit;
-    found.truncate(limit);
-    let last = found.last().filter(|_| has_more);
-    Ok(Page {
-        next: last.map(|([kind, time, position], _)| format!("{kind}.{time}.{position}")),
-        items: found.into_iter().filter_map(|(_, row)| show(row)).collect(),
-    })
+    found.truncate(limit.saturating_add(1));
+    let shown = found
+        .into_iter()
+        .filter_map(|(rank, row)| Some((show(row)?, rank)));
+    let cursor = |[kind, time, position]: &Rank| format!("{kind}.{time}.{position}");
+    Ok(Page::of(shown.collect(), limit, cursor))
 }
 
 fn read_rank(text: &str) -> Result<Rank> {
