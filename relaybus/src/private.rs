@@ -8,9 +8,7 @@ pub use serde;
 
 pub use crate::admin::overview::in_version_order;
 pub use crate::bus::error_probe::ErrorProbe;
-pub use crate::bus::scope::{
-    TransactionScope, rerun_transaction, run_transaction, run_transaction_at,
-};
+pub use crate::bus::scope::{TransactionScope, rerun_transaction, run_transaction};
 pub use crate::catalog::contract::{ContractPart, belongs, consumes};
 pub use crate::catalog::generated::{
     add_member, decode_as, distinct, distinct_wire, not_in_catalog,

@@ -92,41 +92,12 @@ impl<H: Send> TransactionScope<H> for &mut H {
 }
 
 /// Runs the body of a `#[transaction]` function once, in a new transaction or in the caller's. Used by generated code.
+///
+/// Boxed, because the compiler cannot prove a future `Send` that has the work and an error with a
+/// lifetime in it, such as `Box<dyn Error + 'static>`, once it has forgotten the lifetimes.
 #[doc(hidden)]
 pub fn run_transaction<'s, H, T, E, F>(
     scope: impl TransactionScope<H> + 's,
-    work: F,
-) -> BoxFuture<'s, Result<T, E>>
-where
-    H: Send + 'static,
-    T: Send + 's,
-    E: From<Error> + Send + 's,
-    F: for<'a> Work<&'a mut H, Result<T, E>, Fut: Send> + Send + 's,
-{
-    run(scope.scope(), None, work)
-}
-
-/// Runs the body of a `#[transaction]` function once, in a transaction with the isolation level `level`. Used by
-/// generated code.
-#[doc(hidden)]
-pub fn run_transaction_at<'s, H, T, E, F>(
-    scope: impl TransactionScope<H> + 's,
-    level: IsolationLevel,
-    work: F,
-) -> BoxFuture<'s, Result<T, E>>
-where
-    H: Send + 'static,
-    T: Send + 's,
-    E: From<Error> + Send + 's,
-    F: for<'a> Work<&'a mut H, Result<T, E>, Fut: Send> + Send + 's,
-{
-    run(scope.scope(), Some(level), work)
-}
-
-/// Boxed, because the compiler cannot prove a future `Send` that has the work and an error with a
-/// lifetime in it, such as `Box<dyn Error + 'static>`, once it has forgotten the lifetimes.
-fn run<'s, H, T, E, F>(
-    scope: Scope<'s, H>,
     level: Option<IsolationLevel>,
     work: F,
 ) -> BoxFuture<'s, Result<T, E>>
@@ -136,8 +107,9 @@ where
     E: From<Error> + Send + 's,
     F: for<'a> Work<&'a mut H, Result<T, E>, Fut: Send> + Send + 's,
 {
+    let scope = scope.scope().0;
     Box::pin(async move {
-        match scope.0 {
+        match scope {
             Where::Open(engine) => {
                 attempt(engine, &engine.store, level, &mut Vec::new(), lend, work)
                     .await
