@@ -7,6 +7,8 @@
 #[cfg(any(feature = "mongodb-any-bson", feature = "postgres", feature = "sqlite"))]
 mod background;
 #[cfg(any(feature = "mongodb-any-bson", feature = "postgres", feature = "sqlite"))]
+mod forward;
+#[cfg(any(feature = "mongodb-any-bson", feature = "postgres", feature = "sqlite"))]
 mod ids;
 #[cfg(any(feature = "mongodb-any-bson", feature = "postgres"))]
 mod lanes;

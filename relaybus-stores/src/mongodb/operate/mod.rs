@@ -64,6 +64,7 @@ use super::dispatch::Sessions;
 use super::retention::Retention;
 use super::schema::Schema;
 use super::transaction::Transactions;
+use crate::forward::forward;
 use crate::optional_steps::index_problem;
 
 /// The timeout of a command that counts without a limit, which can take long on a large outbox.
@@ -155,17 +156,33 @@ impl AdminStore for Operator {
         )
     }
 
-    fn queues(&self, counting: Counting, now: Timestamp) -> Answer<'_, Vec<Queue>> {
-        self.with_query_permit(self.read_queues(counting, now))
-    }
-
-    fn count_retries<'a>(
-        &'a self,
-        handler: &'a HandlerId,
-        after: Timestamp,
-        counting: Counting,
-    ) -> Answer<'a, Count> {
-        self.with_query_permit(self.read_retries(handler, after, counting))
+    forward! {
+        with_query_permit;
+        fn queues(counting: Counting, now: Timestamp) -> Vec<Queue> = Self::read_queues;
+        fn count_retries(handler: &'a HandlerId, after: Timestamp, counting: Counting)
+            -> Count = Self::read_retries;
+        fn page(listing: &'a Listing, after: Option<&'a str>, limit: usize)
+            -> Page<Delivery> = Self::read_page;
+        fn locate(event: &'a EventId) -> Option<Located> = Self::read_located;
+        fn locate_deliveries(ids: &'a [DeliveryId]) -> Vec<Delivery> = Self::read_deliveries;
+        fn chain(delivery: &'a Delivery) -> Option<Chain> = Self::read_chain;
+        fn dead_groups(handler: Option<&'a HandlerId>, counted: u64, limit: usize)
+            -> Vec<DeadGroup> = Self::read_groups;
+        fn count_dead(range: &'a DeadRange, counting: Counting) -> Count = Self::read_dead_count;
+        fn count_completed() -> u64 = Self::read_completed;
+        fn events(search: EventSearch<'a>, limit: usize) -> Page<StoredEvent> = Self::read_events;
+        fn ids_of_key(key: &'a OrderingKey, after: Option<&'a str>)
+            -> Page<EventId> = Self::read_ids_of_key;
+        fn sessions(now: Timestamp, steady: Timestamp) -> Vec<Session> = Self::read_sessions;
+        fn pauses() -> Vec<Pause> = Self::read_pauses;
+        fn rate_limits() -> Vec<RateLimit> = Self::read_rate_limits;
+        fn database_problems(now: Timestamp) -> Vec<DatabaseProblem> = Self::read_problems;
+        fn records(before: Option<u64>, limit: usize) -> Vec<Record> = Self::read_records;
+        fn unfinished_records() -> Vec<Record> = Self::read_unfinished_records;
+        fn reports(kind: ReportKind, range: Range<Timestamp>, limit: usize)
+            -> Vec<Report> = Self::read_reports;
+        fn report_time(kind: ReportKind, newer: usize)
+            -> Option<Timestamp> = Self::read_report_time;
     }
 
     fn list_deliveries<'a>(
@@ -180,78 +197,8 @@ impl AdminStore for Operator {
         Box::pin(self.events_page(query))
     }
 
-    fn page<'a>(
-        &'a self,
-        listing: &'a Listing,
-        after: Option<&'a str>,
-        limit: usize,
-    ) -> Answer<'a, Page<Delivery>> {
-        self.with_query_permit(self.read_page(listing, after, limit))
-    }
-
-    fn locate<'a>(&'a self, event: &'a EventId) -> Answer<'a, Option<Located>> {
-        self.with_query_permit(self.read_located(event))
-    }
-
-    fn locate_deliveries<'a>(&'a self, ids: &'a [DeliveryId]) -> Answer<'a, Vec<Delivery>> {
-        self.with_query_permit(self.read_deliveries(ids))
-    }
-
-    fn chain<'a>(&'a self, delivery: &'a Delivery) -> Answer<'a, Option<Chain>> {
-        self.with_query_permit(self.read_chain(delivery))
-    }
-
-    fn dead_groups<'a>(
-        &'a self,
-        handler: Option<&'a HandlerId>,
-        counted: u64,
-        limit: usize,
-    ) -> Answer<'a, Vec<DeadGroup>> {
-        self.with_query_permit(self.read_groups(handler, counted, limit))
-    }
-
-    fn count_dead<'a>(&'a self, range: &'a DeadRange, counting: Counting) -> Answer<'a, Count> {
-        self.with_query_permit(self.read_dead_count(range, counting))
-    }
-
-    fn count_completed(&self) -> Answer<'_, u64> {
-        self.with_query_permit(self.read_completed())
-    }
-
-    fn events<'a>(
-        &'a self,
-        search: EventSearch<'a>,
-        limit: usize,
-    ) -> Answer<'a, Page<StoredEvent>> {
-        self.with_query_permit(self.read_events(search, limit))
-    }
-
-    fn ids_of_key<'a>(
-        &'a self,
-        key: &'a OrderingKey,
-        after: Option<&'a str>,
-    ) -> Answer<'a, Page<EventId>> {
-        self.with_query_permit(self.read_ids_of_key(key, after))
-    }
-
     fn lists_newest_first(&self) -> bool {
         true
-    }
-
-    fn sessions(&self, now: Timestamp, steady: Timestamp) -> Answer<'_, Vec<Session>> {
-        self.with_query_permit(self.read_sessions(now, steady))
-    }
-
-    fn pauses(&self) -> Answer<'_, Vec<Pause>> {
-        self.with_query_permit(self.read_pauses())
-    }
-
-    fn rate_limits(&self) -> Answer<'_, Vec<RateLimit>> {
-        self.with_query_permit(self.read_rate_limits())
-    }
-
-    fn database_problems(&self, now: Timestamp) -> Answer<'_, Vec<DatabaseProblem>> {
-        self.with_query_permit(self.read_problems(now))
     }
 
     fn step<'a>(&'a self, step: &'a Step) -> Answer<'a, Record> {
@@ -262,32 +209,11 @@ impl AdminStore for Operator {
         super::retention::purge::COMPLETION_SLACK
     }
 
-    fn unfinished_records(&self) -> Answer<'_, Vec<Record>> {
-        self.with_query_permit(self.read_unfinished_records())
-    }
-
-    fn records(&self, before: Option<u64>, limit: usize) -> Answer<'_, Vec<Record>> {
-        self.with_query_permit(self.read_records(before, limit))
-    }
-
     fn put_reports<'a>(&'a self, reports: &'a [Report], existing: Existing) -> Answer<'a, ()> {
         let rows = reports
             .iter()
             .map(|one| (one.kind as i32, one.at, &*one.name, &*one.body));
         Box::pin(self.write_reports(rows.collect(), existing))
-    }
-
-    fn reports(
-        &self,
-        kind: ReportKind,
-        range: Range<Timestamp>,
-        limit: usize,
-    ) -> Answer<'_, Vec<Report>> {
-        self.with_query_permit(self.read_reports(kind, range, limit))
-    }
-
-    fn report_time(&self, kind: ReportKind, newer: usize) -> Answer<'_, Option<Timestamp>> {
-        self.with_query_permit(self.read_report_time(kind, newer))
     }
 
     fn delete_reports<'a>(

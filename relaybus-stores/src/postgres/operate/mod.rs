@@ -50,6 +50,7 @@ pub(super) mod spare;
 mod step;
 mod subscriptions;
 
+use crate::forward::forward;
 use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
@@ -115,17 +116,36 @@ impl AdminStore for Operator {
         format!("PostgreSQL, schema {}", self.db.names.schema)
     }
 
-    fn queues(&self, counting: Counting, now: Timestamp) -> Answer<'_, Vec<Queue>> {
-        self.answer(queues::count(self, counting, now))
-    }
-
-    fn count_retries<'a>(
-        &'a self,
-        handler: &'a HandlerId,
-        after: Timestamp,
-        counting: Counting,
-    ) -> Answer<'a, Count> {
-        self.answer(queues::retries(self, handler, after, counting))
+    forward! {
+        answer;
+        fn queues(counting: Counting, now: Timestamp) -> Vec<Queue> = queues::count;
+        fn count_retries(handler: &'a HandlerId, after: Timestamp, counting: Counting)
+            -> Count = queues::retries;
+        fn list_events(query: &'a EventQuery) -> EventPage = Self::events_page;
+        fn page(listing: &'a Listing, after: Option<&'a str>, limit: usize)
+            -> Page<Delivery> = page::read;
+        fn locate(event: &'a EventId) -> Option<Located> = locate::event;
+        fn locate_deliveries(ids: &'a [DeliveryId]) -> Vec<Delivery> = locate::deliveries;
+        fn chain(delivery: &'a Delivery) -> Option<Chain> = locate::chain;
+        fn dead_groups(handler: Option<&'a HandlerId>, counted: u64, limit: usize)
+            -> Vec<DeadGroup> = dead::groups;
+        fn count_dead(range: &'a DeadRange, counting: Counting) -> Count = dead::count;
+        fn count_completed() -> u64 = queues::completed;
+        fn events(search: EventSearch<'a>, limit: usize) -> Page<StoredEvent> = events::search;
+        fn ids_of_key(key: &'a OrderingKey, after: Option<&'a str>)
+            -> Page<EventId> = events::ids_of_key;
+        fn sessions(now: Timestamp, steady: Timestamp) -> Vec<Session> = sessions::list;
+        fn pauses() -> Vec<Pause> = pauses::list;
+        fn rate_limits() -> Vec<RateLimit> = pauses::rate_limits;
+        fn database_problems(now: Timestamp) -> Vec<DatabaseProblem> = database_problems::list;
+        fn held_locks(now: Timestamp) -> Vec<(Waiters, DatabaseProblem)> = held_locks::list;
+        fn step(step: &'a Step) -> Record = step::apply;
+        fn records(before: Option<u64>, limit: usize) -> Vec<Record> = step::records;
+        fn unfinished_records() -> Vec<Record> = step::unfinished_records;
+        fn put_reports(reports: &'a [Report], existing: Existing) -> () = reports::put;
+        fn reports(kind: ReportKind, range: Range<Timestamp>, limit: usize)
+            -> Vec<Report> = reports::read;
+        fn report_time(kind: ReportKind, newer: usize) -> Option<Timestamp> = reports::time;
     }
 
     fn list_deliveries<'a>(
@@ -136,119 +156,12 @@ impl AdminStore for Operator {
         self.answer(self.deliveries_page(query))
     }
 
-    fn list_events<'a>(&'a self, query: &'a EventQuery) -> Answer<'a, EventPage> {
-        self.answer(self.events_page(query))
-    }
-
-    fn page<'a>(
-        &'a self,
-        listing: &'a Listing,
-        after: Option<&'a str>,
-        limit: usize,
-    ) -> Answer<'a, Page<Delivery>> {
-        self.answer(page::read(self, listing, after, limit))
-    }
-
-    fn locate<'a>(&'a self, event: &'a EventId) -> Answer<'a, Option<Located>> {
-        self.answer(locate::event(self, event))
-    }
-
-    fn locate_deliveries<'a>(&'a self, ids: &'a [DeliveryId]) -> Answer<'a, Vec<Delivery>> {
-        self.answer(locate::deliveries(self, ids))
-    }
-
-    fn chain<'a>(&'a self, delivery: &'a Delivery) -> Answer<'a, Option<Chain>> {
-        self.answer(locate::chain(self, delivery))
-    }
-
-    fn dead_groups<'a>(
-        &'a self,
-        handler: Option<&'a HandlerId>,
-        counted: u64,
-        limit: usize,
-    ) -> Answer<'a, Vec<DeadGroup>> {
-        self.answer(dead::groups(self, handler, counted, limit))
-    }
-
-    fn count_dead<'a>(&'a self, range: &'a DeadRange, counting: Counting) -> Answer<'a, Count> {
-        self.answer(dead::count(self, range, counting))
-    }
-
-    fn count_completed(&self) -> Answer<'_, u64> {
-        self.answer(queues::completed(self))
-    }
-
-    fn events<'a>(
-        &'a self,
-        search: EventSearch<'a>,
-        limit: usize,
-    ) -> Answer<'a, Page<StoredEvent>> {
-        self.answer(events::search(self, search, limit))
-    }
-
-    fn ids_of_key<'a>(
-        &'a self,
-        key: &'a OrderingKey,
-        after: Option<&'a str>,
-    ) -> Answer<'a, Page<EventId>> {
-        self.answer(events::ids_of_key(self, key, after))
-    }
-
     fn lists_newest_first(&self) -> bool {
         false
     }
 
-    fn sessions(&self, now: Timestamp, steady: Timestamp) -> Answer<'_, Vec<Session>> {
-        self.answer(sessions::list(self, now, steady))
-    }
-
-    fn pauses(&self) -> Answer<'_, Vec<Pause>> {
-        self.answer(pauses::list(self))
-    }
-
-    fn rate_limits(&self) -> Answer<'_, Vec<RateLimit>> {
-        self.answer(pauses::rate_limits(self))
-    }
-
-    fn database_problems(&self, now: Timestamp) -> Answer<'_, Vec<DatabaseProblem>> {
-        self.answer(database_problems::list(self, now))
-    }
-
-    fn held_locks(&self, now: Timestamp) -> Answer<'_, Vec<(Waiters, DatabaseProblem)>> {
-        self.answer(held_locks::list(self, now))
-    }
-
-    fn step<'a>(&'a self, step: &'a Step) -> Answer<'a, Record> {
-        self.answer(step::apply(self, step))
-    }
-
     fn purge_slack(&self) -> Duration {
         Duration::from_secs(super::dispatch::settle::SLACK_SECONDS)
-    }
-
-    fn unfinished_records(&self) -> Answer<'_, Vec<Record>> {
-        self.answer(step::unfinished_records(self))
-    }
-
-    fn records(&self, before: Option<u64>, limit: usize) -> Answer<'_, Vec<Record>> {
-        self.answer(step::records(self, before, limit))
-    }
-
-    fn put_reports<'a>(&'a self, reports: &'a [Report], existing: Existing) -> Answer<'a, ()> {
-        self.answer(reports::put(self, reports, existing))
-    }
-
-    fn reports(
-        &self,
-        kind: ReportKind,
-        range: Range<Timestamp>,
-        limit: usize,
-    ) -> Answer<'_, Vec<Report>> {
-        self.answer(reports::read(self, kind, range, limit))
-    }
-
-    fn report_time(&self, kind: ReportKind, newer: usize) -> Answer<'_, Option<Timestamp>> {
-        self.answer(reports::time(self, kind, newer))
     }
 
     fn delete_reports<'a>(

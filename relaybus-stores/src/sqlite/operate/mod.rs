@@ -50,6 +50,7 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
+use relaybus::Result;
 use relaybus::clock::Timestamp;
 use relaybus::event::{EventId, OrderingKey};
 use relaybus::registry::HandlerId;
@@ -66,6 +67,7 @@ use super::dispatch::Sessions;
 use super::options::DEFAULT_TABLE_PREFIX;
 use super::retention::Retention;
 use super::transaction::Transactions;
+use crate::forward::forward;
 use crate::sqlite::connection::pool;
 
 /// Runs admin queries and actions, and changes subscriptions.
@@ -98,6 +100,10 @@ impl Operator {
     pub(crate) fn admin_pool(&self) -> &SqlitePool {
         &self.admin_pool
     }
+
+    fn answer<'a, T>(&'a self, call: impl Future<Output = Result<T>> + Send + 'a) -> Answer<'a, T> {
+        Box::pin(call)
+    }
 }
 
 impl AdminStore for Operator {
@@ -115,17 +121,36 @@ impl AdminStore for Operator {
         }
     }
 
-    fn queues(&self, counting: Counting, now: Timestamp) -> Answer<'_, Vec<Queue>> {
-        Box::pin(queues::queues(self, counting, now))
-    }
-
-    fn count_retries<'a>(
-        &'a self,
-        handler: &'a HandlerId,
-        after: Timestamp,
-        counting: Counting,
-    ) -> Answer<'a, Count> {
-        Box::pin(queues::retries(self, handler, after, counting))
+    forward! {
+        answer;
+        fn queues(counting: Counting, now: Timestamp) -> Vec<Queue> = queues::queues;
+        fn count_retries(handler: &'a HandlerId, after: Timestamp, counting: Counting)
+            -> Count = queues::retries;
+        fn list_events(query: &'a EventQuery) -> EventPage = Self::events_page;
+        fn page(listing: &'a Listing, after: Option<&'a str>, limit: usize)
+            -> Page<Delivery> = page::page;
+        fn locate(event: &'a EventId) -> Option<Located> = locate::locate;
+        fn locate_deliveries(ids: &'a [DeliveryId]) -> Vec<Delivery> = locate::deliveries;
+        fn chain(delivery: &'a Delivery) -> Option<Chain> = locate::chain;
+        fn dead_groups(handler: Option<&'a HandlerId>, counted: u64, limit: usize)
+            -> Vec<DeadGroup> = dead::groups;
+        fn count_dead(range: &'a DeadRange, counting: Counting) -> Count = dead::count;
+        fn count_completed() -> u64 = queues::completed;
+        fn events(search: EventSearch<'a>, limit: usize) -> Page<StoredEvent> = events::events;
+        fn ids_of_key(key: &'a OrderingKey, after: Option<&'a str>)
+            -> Page<EventId> = events::ids_of_key;
+        fn sessions(now: Timestamp, steady: Timestamp) -> Vec<Session> = sessions::sessions;
+        fn pauses() -> Vec<Pause> = pauses::pauses;
+        fn rate_limits() -> Vec<RateLimit> = Self::list_rate_limits;
+        fn database_problems(now: Timestamp) -> Vec<DatabaseProblem> = database_problems::list;
+        fn held_locks(now: Timestamp)
+            -> Vec<(Waiters, DatabaseProblem)> = database_problems::held_locks;
+        fn step(step: &'a Step) -> Record = step::apply;
+        fn records(before: Option<u64>, limit: usize) -> Vec<Record> = step::records;
+        fn unfinished_records() -> Vec<Record> = step::unfinished_records;
+        fn put_reports(reports: &'a [Report], existing: Existing) -> () = reports::put;
+        fn reports(kind: ReportKind, range: Range<Timestamp>, limit: usize)
+            -> Vec<Report> = reports::list;
     }
 
     fn list_deliveries<'a>(
@@ -136,115 +161,12 @@ impl AdminStore for Operator {
         Box::pin(self.deliveries_page(query))
     }
 
-    fn list_events<'a>(&'a self, query: &'a EventQuery) -> Answer<'a, EventPage> {
-        Box::pin(self.events_page(query))
-    }
-
-    fn page<'a>(
-        &'a self,
-        listing: &'a Listing,
-        after: Option<&'a str>,
-        limit: usize,
-    ) -> Answer<'a, Page<Delivery>> {
-        Box::pin(page::page(self, listing, after, limit))
-    }
-
-    fn locate<'a>(&'a self, event: &'a EventId) -> Answer<'a, Option<Located>> {
-        Box::pin(locate::locate(self, event))
-    }
-
-    fn locate_deliveries<'a>(&'a self, ids: &'a [DeliveryId]) -> Answer<'a, Vec<Delivery>> {
-        Box::pin(locate::deliveries(self, ids))
-    }
-
-    fn chain<'a>(&'a self, delivery: &'a Delivery) -> Answer<'a, Option<Chain>> {
-        Box::pin(locate::chain(self, delivery))
-    }
-
-    fn dead_groups<'a>(
-        &'a self,
-        handler: Option<&'a HandlerId>,
-        counted: u64,
-        limit: usize,
-    ) -> Answer<'a, Vec<DeadGroup>> {
-        Box::pin(dead::groups(self, handler, counted, limit))
-    }
-
-    fn count_dead<'a>(&'a self, range: &'a DeadRange, counting: Counting) -> Answer<'a, Count> {
-        Box::pin(dead::count(self, range, counting))
-    }
-
-    fn count_completed(&self) -> Answer<'_, u64> {
-        Box::pin(queues::completed(self))
-    }
-
-    fn events<'a>(
-        &'a self,
-        search: EventSearch<'a>,
-        limit: usize,
-    ) -> Answer<'a, Page<StoredEvent>> {
-        Box::pin(events::events(self, search, limit))
-    }
-
-    fn ids_of_key<'a>(
-        &'a self,
-        key: &'a OrderingKey,
-        after: Option<&'a str>,
-    ) -> Answer<'a, Page<EventId>> {
-        Box::pin(events::ids_of_key(self, key, after))
-    }
-
     fn lists_newest_first(&self) -> bool {
         true
     }
 
-    fn sessions(&self, now: Timestamp, steady: Timestamp) -> Answer<'_, Vec<Session>> {
-        Box::pin(sessions::sessions(self, now, steady))
-    }
-
-    fn pauses(&self) -> Answer<'_, Vec<Pause>> {
-        Box::pin(pauses::pauses(self))
-    }
-
-    fn rate_limits(&self) -> Answer<'_, Vec<RateLimit>> {
-        Box::pin(self.list_rate_limits())
-    }
-
-    fn database_problems(&self, now: Timestamp) -> Answer<'_, Vec<DatabaseProblem>> {
-        Box::pin(database_problems::list(self, now))
-    }
-
-    fn held_locks(&self, now: Timestamp) -> Answer<'_, Vec<(Waiters, DatabaseProblem)>> {
-        Box::pin(database_problems::held_locks(self, now))
-    }
-
-    fn step<'a>(&'a self, step: &'a Step) -> Answer<'a, Record> {
-        Box::pin(step::apply(self, step))
-    }
-
     fn purge_slack(&self) -> Duration {
         crate::sqlite::retention::purge::SLACK
-    }
-
-    fn unfinished_records(&self) -> Answer<'_, Vec<Record>> {
-        Box::pin(step::unfinished_records(self))
-    }
-
-    fn records(&self, before: Option<u64>, limit: usize) -> Answer<'_, Vec<Record>> {
-        Box::pin(step::records(self, before, limit))
-    }
-
-    fn put_reports<'a>(&'a self, reports: &'a [Report], existing: Existing) -> Answer<'a, ()> {
-        Box::pin(reports::put(self, reports, existing))
-    }
-
-    fn reports(
-        &self,
-        kind: ReportKind,
-        range: Range<Timestamp>,
-        limit: usize,
-    ) -> Answer<'_, Vec<Report>> {
-        Box::pin(reports::list(self, kind, range, limit))
     }
 
     fn delete_reports<'a>(
