@@ -120,7 +120,7 @@ impl AnyTransaction {
 
     /// Downcasts to the store's own transaction type. Returns `None` if the transaction is not a `T`.
     pub fn downcast_mut<T: 'static>(&mut self) -> Option<&mut T> {
-        self.0.as_any_mut().downcast_mut()
+        (&mut *self.0 as &mut dyn Any).downcast_mut()
     }
 }
 
@@ -188,7 +188,7 @@ impl StoreTransaction for AnyTransaction {
     }
 }
 
-trait DynTransaction: Send {
+trait DynTransaction: Any + Send {
     fn commit_boxed(self: Box<Self>) -> BoxFuture<'static, std::result::Result<(), CommitError>>;
     fn rollback_boxed(self: Box<Self>) -> BoxFuture<'static, Result<()>>;
     fn lend(&mut self, wanted: TypeId) -> Option<&mut (dyn Any + Send)>;
@@ -199,8 +199,6 @@ trait DynTransaction: Send {
     fn check_open_boxed(&mut self) -> BoxFuture<'_, Result<()>>;
     fn protect_writes_boxed(&mut self) -> BoxFuture<'_, Result<()>>;
     fn database(&self) -> Option<&Database>;
-    fn as_any_mut(&mut self) -> &mut (dyn Any + Send);
-    fn into_any(self: Box<Self>) -> Box<dyn Any + Send>;
     fn name(&self) -> &'static str;
 }
 
@@ -243,14 +241,6 @@ impl<T: StoreTransaction> DynTransaction for T {
 
     fn database(&self) -> Option<&Database> {
         StoreTransaction::database(self)
-    }
-
-    fn as_any_mut(&mut self) -> &mut (dyn Any + Send) {
-        self
-    }
-
-    fn into_any(self: Box<Self>) -> Box<dyn Any + Send> {
-        self
     }
 
     fn name(&self) -> &'static str {
@@ -398,7 +388,7 @@ impl<S: EventStore> DynStore for Erased<S> {
         request: &'a CommitRequest<'a>,
     ) -> BoxFuture<'a, Result<Option<AnyTransaction>, CompletionError>> {
         Box::pin(async move {
-            let transaction = transaction.0.into_any().downcast::<S::Transaction>();
+            let transaction = (transaction.0 as Box<dyn Any + Send>).downcast::<S::Transaction>();
             let transaction = transaction.map_err(|_| CompletionError::rolled_back(foreign()))?;
             let next = self.0.complete_and_commit(*transaction, request).await?;
             Ok(next.map(AnyTransaction::new))
