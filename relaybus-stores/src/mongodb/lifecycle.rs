@@ -1,15 +1,13 @@
 //! Sets up, verifies and closes the store.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use mongodb::{Client, ClientSession};
 use relaybus::store::operate::Answer;
 use relaybus::store::{Backend, Capabilities, StoreFault, TypeRef};
 
-use super::db::Db;
-use super::schema::Schema;
-use super::transaction::{MongoTransaction, Transactions};
+use super::Assembly;
+use super::transaction::MongoTransaction;
 use crate::background::{detach, timeout};
 use crate::optional_steps::Goal;
 
@@ -17,37 +15,13 @@ use crate::optional_steps::Goal;
 /// until all of the client's `ClientSession`s and cursors have been dropped.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Sets up and closes the store.
-#[derive(Debug)]
-pub(crate) struct Lifecycle {
-    db: Arc<Db>,
-    schema: Arc<Schema>,
-    transactions: Arc<Transactions>,
-    /// Whether the store created its MongoDB client, and therefore shuts it down.
-    owns_client: bool,
-}
-
-impl Lifecycle {
-    pub(crate) fn new(
-        db: Arc<Db>,
-        schema: Arc<Schema>,
-        transactions: Arc<Transactions>,
-        owns_client: bool,
-    ) -> Self {
-        Self {
-            db,
-            schema,
-            transactions,
-            owns_client,
-        }
-    }
-
+impl Assembly {
     fn client(&self) -> &Client {
         self.db.connections.database().client()
     }
 }
 
-impl Backend for Lifecycle {
+impl Backend for Assembly {
     fn name(&self) -> &'static str {
         "mongodb"
     }

@@ -223,9 +223,7 @@ use append::Publisher;
 use connection::Connections;
 use db::Db;
 use dispatch::Sessions;
-use lifecycle::Lifecycle;
 use operate::Operator;
-use outbox::StoreOutbox;
 use retention::Retention;
 use schema::Schema;
 use transaction::Transactions;
@@ -242,6 +240,18 @@ pub struct MongoStore {
     publisher: Arc<Publisher>,
     sessions: Arc<Sessions>,
     parts: Parts,
+}
+
+/// The parts on which `lifecycle` implements `Backend`, and `outbox` implements `Outbox`.
+#[derive(Debug)]
+struct Assembly {
+    db: Arc<Db>,
+    schema: Arc<Schema>,
+    transactions: Arc<Transactions>,
+    publisher: Arc<Publisher>,
+    sessions: Arc<Sessions>,
+    /// Whether the store created its MongoDB client, and therefore shuts it down.
+    owns_client: bool,
 }
 
 impl MongoStore {
@@ -322,26 +332,18 @@ impl MongoStore {
             retention.clone(),
             sessions.clone(),
         ));
-        let lifecycle = Arc::new(Lifecycle::new(
-            db.clone(),
-            schema.clone(),
-            transactions.clone(),
+        let assembly = Arc::new(Assembly {
+            db: db.clone(),
+            schema: schema.clone(),
+            transactions: transactions.clone(),
+            publisher: publisher.clone(),
+            sessions: sessions.clone(),
             owns_client,
-        ));
-        let outbox = Arc::new(StoreOutbox::new(
-            db.clone(),
-            publisher.clone(),
-            sessions.clone(),
-        ));
-        let parts = Parts::new(
-            lifecycle,
-            outbox,
-            retention,
-            operator.clone(),
-            operator.clone(),
-            operator,
-        )
-        .shared();
+        });
+        let (backend, subscriptions, state) =
+            (assembly.clone(), operator.clone(), operator.clone());
+        let parts =
+            Parts::new(backend, assembly, retention, subscriptions, state, operator).shared();
         Ok(Self {
             db,
             schema,

@@ -10,28 +10,11 @@ use relaybus::store::{
     StoreSession, Turn, TurnRequest, WakeUp, WatchGuard,
 };
 
-use super::append::Publisher;
-use super::db::Db;
+use super::Assembly;
 use super::dispatch::Sessions;
 use super::dispatch::lease::session::MongoSession;
 
-pub(super) struct StoreOutbox {
-    db: Arc<Db>,
-    publisher: Arc<Publisher>,
-    sessions: Arc<Sessions>,
-}
-
-impl StoreOutbox {
-    pub(super) fn new(db: Arc<Db>, publisher: Arc<Publisher>, sessions: Arc<Sessions>) -> Self {
-        Self {
-            db,
-            publisher,
-            sessions,
-        }
-    }
-}
-
-impl Outbox for StoreOutbox {
+impl Outbox for Assembly {
     fn append_alone<'a>(&'a self, batch: &'a AppendBatch) -> Answer<'a, Appended> {
         Box::pin(self.publisher.append_alone(batch))
     }

@@ -7,71 +7,26 @@
 //! afterwards, on new connections.
 
 use std::sync::atomic::Ordering;
-use std::sync::{Arc, OnceLock, Weak};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use relaybus::store::operate::Answer;
 use relaybus::store::{
-    Backend, Capabilities, IsolationLevel, SessionRequest, StoreFault, Turn, TurnRequest, TypeRef,
+    Backend, Capabilities, IsolationLevel, StoreFault, Turn, TurnRequest, TypeRef,
 };
 use relaybus::{Error, Result};
 use sqlx::PgPool;
 use sqlx::postgres::PgConnection;
 
-use super::append::Publisher;
-use super::background::AbortOnDrop;
+use super::Assembly;
 use super::connection::stale::close_idle;
-use super::db::Db;
-use super::dispatch::Sessions;
 use super::dispatch::lease::session::PostgresSession;
-use super::operate::Operator;
-use super::transaction::{PgTransaction, Transactions};
+use super::transaction::PgTransaction;
 use crate::optional_steps::Goal;
 use crate::postgres::background::{SERVER_TIMEOUT, spawn, timeout};
 use crate::waking::WakeTargets;
 
-/// Sets up and closes the store.
-#[derive(Debug)]
-pub(crate) struct Lifecycle {
-    db: Arc<Db>,
-    transactions: Arc<Transactions>,
-    publisher: Arc<Publisher>,
-    sessions: Arc<Sessions>,
-    operator: Arc<Operator>,
-    /// The task that waits for the application to close the pool that it has supplied, and then makes the dispatchers
-    /// end their sessions. Publishing without a transaction and admin queries still work afterwards. See
-    /// [`Self::watch_supplied_pool`].
-    pool_watch: OnceLock<AbortOnDrop>,
-}
-
-impl Lifecycle {
-    pub(crate) fn new(
-        db: Arc<Db>,
-        transactions: Arc<Transactions>,
-        publisher: Arc<Publisher>,
-        sessions: Arc<Sessions>,
-        operator: Arc<Operator>,
-    ) -> Self {
-        Self {
-            db,
-            transactions,
-            publisher,
-            sessions,
-            operator,
-            pool_watch: OnceLock::new(),
-        }
-    }
-
-    pub(crate) async fn open_session(&self, request: &SessionRequest) -> Result<PostgresSession> {
-        if self.is_supplied_pool_closed() {
-            self.close_if_unused().await;
-            return Err(Error::lifecycle(
-                "the pool that was passed to `with_pool` is closed: stop the bus before you close the pool",
-            ));
-        }
-        self.sessions.open_session(request).await
-    }
-
+impl Assembly {
     /// If the application has supplied the pool, starts a task that waits for it to be closed. The task then wakes the
     /// dispatchers, which end their sessions, and closes the store's own connections if no session is open.
     pub(crate) fn watch_supplied_pool(self: &Arc<Self>) {
@@ -79,22 +34,18 @@ impl Lifecycle {
             return;
         }
         let closed = self.db.connections.pool().close_event();
-        let lifecycle: Weak<Self> = Arc::downgrade(self);
+        let store: Weak<Self> = Arc::downgrade(self);
         let watch = async move {
             closed.await;
-            if let Some(lifecycle) = lifecycle.upgrade() {
-                lifecycle
-                    .db
-                    .connections
-                    .link()
-                    .closes_on_release
-                    .store(true, Ordering::SeqCst);
-                lifecycle
+            if let Some(store) = store.upgrade() {
+                let link = store.db.connections.link();
+                link.closes_on_release.store(true, Ordering::SeqCst);
+                store
                     .db
                     .wakeups
                     .listeners()
                     .wake(&WakeTargets::everything());
-                lifecycle.close_if_unused().await;
+                store.close_if_unused().await;
             }
         };
         self.pool_watch.get_or_init(|| spawn(watch));
@@ -143,7 +94,7 @@ impl Lifecycle {
     }
 }
 
-impl Backend for Lifecycle {
+impl Backend for Assembly {
     fn name(&self) -> &'static str {
         "postgres"
     }

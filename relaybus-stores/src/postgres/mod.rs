@@ -266,7 +266,7 @@ mod transaction;
 mod wakeups;
 
 use std::fmt;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use relaybus::store::subscriptions::Versioned;
 use relaybus::store::timers::{StoredTimer, TimerFound, TimerWrite};
@@ -293,16 +293,15 @@ pub use wakeups::WakeUpMode;
 use crate::optional_steps::Goal;
 use crate::precompile::{outlined, precompile};
 use append::Publisher;
+use background::AbortOnDrop;
 use connection::Connections;
 use connection::login::CurrentOptions;
 use connection::pooler::ServerLink;
 use db::Db;
 use dispatch::Sessions;
 use dispatch::settle::complete::complete_and_commit;
-use lifecycle::Lifecycle;
 use operate::Operator;
 use options::Source;
-use outbox::StoreOutbox;
 use retention::Retention;
 use schema::Schema;
 use sql::Statements;
@@ -320,6 +319,18 @@ pub struct PostgresStore {
     publisher: Arc<Publisher>,
     sessions: Arc<Sessions>,
     parts: Parts,
+}
+
+/// The parts on which `lifecycle` implements `Backend`, and `outbox` implements `Outbox`.
+#[derive(Clone, Debug)]
+struct Assembly {
+    db: Arc<Db>,
+    transactions: Arc<Transactions>,
+    publisher: Arc<Publisher>,
+    sessions: Arc<Sessions>,
+    operator: Arc<Operator>,
+    /// The task that waits for the application to close the pool that it has supplied. See [`Self::watch_supplied_pool`].
+    pool_watch: Arc<OnceLock<AbortOnDrop>>,
 }
 
 impl PostgresStore {
@@ -446,24 +457,20 @@ impl PostgresStore {
             retention.clone(),
             sessions.clone(),
         ));
-        let lifecycle = Arc::new(Lifecycle::new(
-            db.clone(),
-            transactions.clone(),
-            publisher.clone(),
-            sessions.clone(),
-            operator.clone(),
-        ));
+        let assembly = Arc::new(Assembly {
+            db: db.clone(),
+            transactions: transactions.clone(),
+            publisher: publisher.clone(),
+            sessions: sessions.clone(),
+            operator: operator.clone(),
+            pool_watch: Arc::default(),
+        });
         db.connections.start_watchdog();
-        lifecycle.watch_supplied_pool();
-        let outbox = Arc::new(StoreOutbox::new(
-            db.clone(),
-            publisher.clone(),
-            sessions.clone(),
-            lifecycle.clone(),
-        ));
-        let (subscriptions, state) = (operator.clone(), operator.clone());
+        assembly.watch_supplied_pool();
+        let (backend, subscriptions, state) =
+            (assembly.clone(), operator.clone(), operator.clone());
         let parts =
-            Parts::new(lifecycle, outbox, retention, subscriptions, state, operator).shared();
+            Parts::new(backend, assembly, retention, subscriptions, state, operator).shared();
         Ok(Self {
             db,
             transactions,

@@ -1,8 +1,7 @@
 //! The calls of dispatchers, and of publishers without a transaction.
 
-use std::sync::Arc;
-
 use futures_util::TryFutureExt;
+use relaybus::Error;
 use relaybus::clock::Timestamp;
 use relaybus::store::operate::Answer;
 use relaybus::store::timers::{StoredTimer, TimerQuery};
@@ -11,37 +10,11 @@ use relaybus::store::{
     StoreSession, Turn, TurnRequest, WakeUp, WatchGuard,
 };
 
-use super::append::Publisher;
-use super::db::Db;
-use super::dispatch::Sessions;
+use super::Assembly;
 use super::dispatch::lease::session::PostgresSession;
 use super::error::with_address;
-use super::lifecycle::Lifecycle;
 
-pub(super) struct StoreOutbox {
-    db: Arc<Db>,
-    publisher: Arc<Publisher>,
-    sessions: Arc<Sessions>,
-    lifecycle: Arc<Lifecycle>,
-}
-
-impl StoreOutbox {
-    pub(super) fn new(
-        db: Arc<Db>,
-        publisher: Arc<Publisher>,
-        sessions: Arc<Sessions>,
-        lifecycle: Arc<Lifecycle>,
-    ) -> Self {
-        Self {
-            db,
-            publisher,
-            sessions,
-            lifecycle,
-        }
-    }
-}
-
-impl Outbox for StoreOutbox {
+impl Outbox for Assembly {
     fn append_alone<'a>(&'a self, batch: &'a AppendBatch) -> Answer<'a, Appended> {
         self.db
             .connections
@@ -53,14 +26,15 @@ impl Outbox for StoreOutbox {
         request: &'a SessionRequest,
     ) -> Answer<'a, Box<dyn StoreSession>> {
         self.db.connections.answer(async move {
-            let session = self.lifecycle.open_session(request).await?;
-            let sessions = Arc::clone(&self.sessions);
-            Ok(Box::new(OpenSession {
-                db: Arc::clone(&self.db),
-                lifecycle: Arc::clone(&self.lifecycle),
-                sessions,
-                session,
-            }) as Box<dyn StoreSession>)
+            if self.is_supplied_pool_closed() {
+            self.close_if_unused().await;
+            return Err(Error::lifecycle(
+                "the pool that was passed to `with_pool` is closed: stop the bus before you close the pool",
+            ));
+        }
+let session = self.sessions.open_session(request).await?;
+let store: Self = self.clone();
+Ok(Box::new(OpenSession { session, store }) as Box<dyn StoreSession>)
         })
     }
 
@@ -88,17 +62,15 @@ impl Outbox for StoreOutbox {
 /// One dispatcher's session, with the parts that run it.
 struct OpenSession {
     session: PostgresSession,
-    db: Arc<Db>,
-    lifecycle: Arc<Lifecycle>,
-    sessions: Arc<Sessions>,
+    store: Assembly,
 }
 
 impl StoreSession for OpenSession {
     fn turn<'a>(&'a mut self, request: &'a TurnRequest<'a>) -> Answer<'a, Turn> {
-        let (sessions, session) = (&self.sessions, &mut self.session);
-        self.db.connections.answer(async {
-            if self.lifecycle.is_supplied_pool_closed() {
-                return Box::pin(self.lifecycle.turn_while_closing(session, request)).await;
+        let (sessions, session) = (&self.store.sessions, &mut self.session);
+        self.store.db.connections.answer(async {
+            if self.store.is_supplied_pool_closed() {
+                return Box::pin(self.store.turn_while_closing(session, request)).await;
             }
             let turn = sessions.turn(session, request).await;
             sessions.unless_lost(session, turn)
@@ -110,8 +82,8 @@ impl StoreSession for OpenSession {
         settlements: &'a [Settlement],
         now: Timestamp,
     ) -> Answer<'a, Vec<Settled>> {
-        let (sessions, session) = (&self.sessions, &mut self.session);
-        self.db.connections.answer(async move {
+        let (sessions, session) = (&self.store.sessions, &mut self.session);
+        self.store.db.connections.answer(async move {
             let settled = sessions.settle(session, settlements, now).await;
             sessions.unless_lost(session, settled)
         })
@@ -119,8 +91,8 @@ impl StoreSession for OpenSession {
 
     fn close(self: Box<Self>, now: Timestamp) -> Answer<'static, ()> {
         Box::pin(async move {
-            let closed = self.sessions.close_session(self.session, now).await;
-            closed.map_err(|error| with_address(error, self.db.connections.address()))
+            let closed = self.store.sessions.close_session(self.session, now).await;
+            closed.map_err(|error| with_address(error, self.store.db.connections.address()))
         })
     }
 }

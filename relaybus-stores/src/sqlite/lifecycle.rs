@@ -1,39 +1,14 @@
 //! Sets up, verifies and closes the store.
 
-use std::sync::Arc;
-
 use relaybus::store::operate::Answer;
 use relaybus::store::{Backend, Capabilities, Database, IsolationLevel, StoreFault, TypeRef};
 use sqlx::sqlite::SqliteConnection;
 
-use super::db::Db;
-use super::operate::Operator;
-use super::transaction::{SqliteTransaction, Transactions};
+use super::Assembly;
+use super::transaction::SqliteTransaction;
 use crate::precompile::boxed;
 
-/// Sets up and closes the store.
-#[derive(Debug)]
-pub(crate) struct Lifecycle {
-    db: Arc<Db>,
-    transactions: Arc<Transactions>,
-    operator: Arc<Operator>,
-}
-
-impl Lifecycle {
-    pub(crate) fn new(
-        db: Arc<Db>,
-        transactions: Arc<Transactions>,
-        operator: Arc<Operator>,
-    ) -> Self {
-        Self {
-            db,
-            transactions,
-            operator,
-        }
-    }
-}
-
-impl Backend for Lifecycle {
+impl Backend for Assembly {
     fn name(&self) -> &'static str {
         "sqlite"
     }

@@ -194,9 +194,7 @@ use crate::statements::Templates;
 use append::Publisher;
 use db::Db;
 use dispatch::Sessions;
-use lifecycle::Lifecycle;
 use operate::Operator;
-use outbox::StoreOutbox;
 use retention::Retention;
 use schema::Schema;
 use transaction::Transactions;
@@ -214,6 +212,16 @@ pub struct SqliteStore {
     sessions: Arc<Sessions>,
     operator: Arc<Operator>,
     parts: Parts,
+}
+
+/// The parts on which `lifecycle` implements `Backend`, and `outbox` implements `Outbox`.
+#[derive(Debug)]
+struct Assembly {
+    db: Arc<Db>,
+    transactions: Arc<Transactions>,
+    publisher: Arc<Publisher>,
+    sessions: Arc<Sessions>,
+    operator: Arc<Operator>,
 }
 
 /// The number of calls that a store has sent to SQLite so far. Tests use it to check the cost of an operation.
@@ -358,23 +366,21 @@ impl SqliteStore {
             retention.clone(),
             sessions.clone(),
         ));
-        let lifecycle = Arc::new(Lifecycle::new(
-            db.clone(),
-            transactions.clone(),
-            operator.clone(),
-        ));
-        let outbox = Arc::new(StoreOutbox::new(
-            db.clone(),
-            transactions.clone(),
-            publisher.clone(),
-            sessions.clone(),
-        ));
+        let assembly = Arc::new(Assembly {
+            db: db.clone(),
+            transactions: transactions.clone(),
+            publisher: publisher.clone(),
+            sessions: sessions.clone(),
+            operator: operator.clone(),
+        });
+        let (backend, subscriptions, state) =
+            (assembly.clone(), operator.clone(), operator.clone());
         let parts = Parts::new(
-            lifecycle,
-            outbox,
+            backend,
+            assembly,
             retention,
-            operator.clone(),
-            operator.clone(),
+            subscriptions,
+            state,
             operator.clone(),
         )
         .shared();

@@ -10,36 +10,12 @@ use relaybus::store::{
     StoreSession, StoreTransaction, TransactionOptions, Turn, TurnRequest, WakeUp, WatchGuard,
 };
 
-use super::append::{MAX_EVENT_BYTES, Publisher};
-use super::db::Db;
+use super::Assembly;
+use super::append::MAX_EVENT_BYTES;
 use super::dispatch::Sessions;
 use super::dispatch::lease::session::SqliteSession;
-use super::transaction::Transactions;
 
-pub(super) struct StoreOutbox {
-    db: Arc<Db>,
-    transactions: Arc<Transactions>,
-    publisher: Arc<Publisher>,
-    sessions: Arc<Sessions>,
-}
-
-impl StoreOutbox {
-    pub(super) fn new(
-        db: Arc<Db>,
-        transactions: Arc<Transactions>,
-        publisher: Arc<Publisher>,
-        sessions: Arc<Sessions>,
-    ) -> Self {
-        Self {
-            db,
-            transactions,
-            publisher,
-            sessions,
-        }
-    }
-}
-
-impl Outbox for StoreOutbox {
+impl Outbox for Assembly {
     fn append_alone<'a>(&'a self, batch: &'a AppendBatch) -> Answer<'a, Appended> {
         Box::pin(async move {
             batch.refuse_larger(MAX_EVENT_BYTES)?;
