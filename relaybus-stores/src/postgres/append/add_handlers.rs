@@ -8,10 +8,9 @@ use relaybus::{Error, Result, clock::Timestamp};
 
 use super::Publisher;
 use super::rows::Row;
-use crate::postgres::connection::handle::{PgColumn, PgHandle, RunError};
+use crate::postgres::connection::handle::{PgColumn, PgHandle};
 use crate::postgres::connection::values::{PgValue, Values};
 use crate::postgres::encoding::args::key_hash;
-use crate::postgres::error::STORING;
 
 impl Publisher {
     /// Handles events that were published again: gives each stored event a delivery for every handler that never had
@@ -29,23 +28,19 @@ impl Publisher {
         known: &[usize],
         outcomes: &mut [Option<AppendOutcome>],
     ) -> Result<()> {
-        let failed = |error: RunError| error.into_error(STORING);
         let mut ids: Vec<&[u8]> = known.iter().map(|&index| rows[index].id).collect();
         ids.extend(known.iter().filter_map(|&index| rows[index].alias));
         ids.sort_unstable();
         ids.dedup();
         let ids = ids.into_iter().map(|id| Some(Cow::Borrowed(id)));
         let values = Values::one("ids", PgValue::BytesList(ids.collect()));
-        let result = handle
-            .run(
-                &self.db.sql.lock_known,
-                &values,
-                &ExistingEvent::COLUMNS,
-                self.db.connections.link(),
-            )
-            .await
-            .map_err(failed)?;
-        let existing = result.rows.into_iter().filter_map(ExistingEvent::read);
+        let found = self.rows_in(
+            handle,
+            &self.db.sql.lock_known,
+            &values,
+            &ExistingEvent::COLUMNS,
+        );
+        let existing = found.await?.into_iter().filter_map(ExistingEvent::read);
         let mut existing: HashMap<Vec<u8>, ExistingEvent> = existing.collect();
         let mut added = NewDeliveries::default();
         let mut taken: Vec<usize> = Vec::new();
@@ -80,16 +75,9 @@ impl Publisher {
             return Ok(());
         }
         let wanted = added.events();
-        let added = handle
-            .run(
-                &self.db.sql.add_handlers,
-                &added.values(),
-                &[PgColumn::Bytes],
-                self.db.connections.link(),
-            )
-            .await;
-        let result = added.map_err(failed)?;
-        let extended: HashSet<Vec<u8>> = result.rows.into_iter().filter_map(id_of_row).collect();
+        let (statement, values) = (&self.db.sql.add_handlers, added.values());
+        let added = self.rows_in(handle, statement, &values, &[PgColumn::Bytes]);
+        let extended: HashSet<Vec<u8>> = added.await?.into_iter().filter_map(id_of_row).collect();
         for &index in known {
             if wanted.contains(rows[index].id) && !extended.contains(rows[index].id) {
                 outcomes[index] = None;

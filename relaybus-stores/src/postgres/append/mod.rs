@@ -46,16 +46,19 @@ use self::shared_connections::SharedConnections;
 use super::db::Db;
 use super::encoding::limits::check;
 use super::transaction::{Transactions, unusable};
-use crate::postgres::connection::handle::{PgColumn, PgHandle, RunError, number};
+use crate::postgres::connection::handle::{PgColumn, PgHandle, number};
 use crate::postgres::connection::values::{PgValue, Values};
 use crate::postgres::encoding::args::encode_id;
 use crate::postgres::error::STORING;
 use crate::rejections::is_rejected_append;
+use crate::statements::Statement;
 use crate::waking::WakeTargets;
 
 /// The maximum number of tries for an append whose existing events are concurrently deleted or given new handlers by
 /// other transactions.
 const ATTEMPTS: usize = 16;
+
+type Rows = Vec<Vec<PgValue<'static>>>;
 
 /// Writes events and timers.
 #[derive(Debug)]
@@ -165,17 +168,25 @@ impl Publisher {
     /// `notify` in `sql/append.sql`).
     async fn notify(&self, handle: &mut PgHandle<'_>, payload: &str) -> Result<bool> {
         let values = Values::one("wake", PgValue::text(payload));
-        let result = handle
-            .run(
-                &self.db.sql.notify,
-                &values,
-                &[PgColumn::Int8],
-                self.db.connections.link(),
-            )
-            .await
-            .map_err(|error| error.into_error(STORING))?;
-        let count = result.rows.first().and_then(|row| row.first());
+        let rows = self.rows_in(handle, &self.db.sql.notify, &values, &[PgColumn::Int8]);
+        let rows: Rows = rows.await?;
+        let count = rows.first().and_then(|row| row.first());
         Ok(number(count).is_ok_and(|count| count > 0))
+    }
+
+    /// Runs `statement` in the publisher's transaction.
+    async fn rows_in(
+        &self,
+        handle: &mut PgHandle<'_>,
+        statement: &Statement,
+        values: &Values<'_>,
+        columns: &[PgColumn],
+    ) -> Result<Rows> {
+        let result = handle.run(statement, values, columns, self.db.connections.link());
+        Ok(result
+            .await
+            .map_err(|error| error.into_error(STORING))?
+            .rows)
     }
 
     /// Returns each event's identifiers as the tables store them: its id, its alias (the id to use if its own belongs
@@ -239,42 +250,18 @@ impl Publisher {
         if rows.len() < 2 || rows.iter().all(|row| row.event.fresh_id) {
             return self.insert_or_extend(handle, rows, true).await;
         }
-        let failed = |error: RunError| error.into_error(STORING);
-        handle
-            .run(
-                &self.db.sql.begin_batch,
-                &Values::default(),
-                &[],
-                self.db.connections.link(),
-            )
-            .await
-            .map_err(failed)?;
+        let (sql, none) = (&self.db.sql, Values::default());
+        self.rows_in(handle, &sql.begin_batch, &none, &[]).await?;
         let stored = self.insert_or_extend(handle, rows, true).await;
         match &stored {
             Ok(_) => {}
             Err(error) if is_rejected_append(error) => {
-                handle
-                    .run(
-                        &self.db.sql.undo_batch,
-                        &Values::default(),
-                        &[],
-                        self.db.connections.link(),
-                    )
-                    .await
-                    .map_err(failed)?;
+                self.rows_in(handle, &sql.undo_batch, &none, &[]).await?;
             }
             // Any other error has aborted the transaction, so the savepoint cannot be released.
             Err(_) => return stored,
         }
-        handle
-            .run(
-                &self.db.sql.end_batch,
-                &Values::default(),
-                &[],
-                self.db.connections.link(),
-            )
-            .await
-            .map_err(failed)?;
+        self.rows_in(handle, &sql.end_batch, &none, &[]).await?;
         stored
     }
 

@@ -15,19 +15,19 @@ use relaybus::store::subscriptions::{Subscription, Versioned};
 use relaybus::{Error, Result, clock::Timestamp, registry::HandlerId};
 
 use super::Publisher;
+use super::Rows;
 use crate::postgres::background::detach;
 use crate::postgres::connection::handle::{PgColumn, PgHandle, number};
 use crate::postgres::connection::second_connection::unavailable;
 use crate::postgres::connection::values::{PgValue, Values};
-use crate::postgres::error::STORING;
 use crate::statements::Statement;
-
-type Rows = Vec<Vec<PgValue<'static>>>;
 
 impl Publisher {
     pub(crate) async fn server_time_in(&self, mut handle: PgHandle<'_>) -> Result<Timestamp> {
         let clock = &self.db.sql.clock_for_client;
-        let rows = self.rows_in(&mut handle, clock, &[PgColumn::Int8]).await?;
+        let rows = self
+            .rows_in(&mut handle, clock, &Values::default(), &[PgColumn::Int8])
+            .await?;
         number(rows.first().and_then(|row| row.first())).map(Timestamp::from_micros)
     }
 
@@ -44,6 +44,7 @@ impl Publisher {
             .rows_in(
                 &mut handle,
                 &self.db.sql.subscriptions_access,
+                &Values::default(),
                 &[PgColumn::Int8; 5],
             )
             .await?;
@@ -59,7 +60,7 @@ impl Publisher {
             let check: &Statement = &self.db.sql.snapshot_has_subscriptions;
             is_outdated = has_one_snapshot
                 && self
-                    .rows_in(&mut handle, check, &[PgColumn::Int8])
+                    .rows_in(&mut handle, check, &Values::default(), &[PgColumn::Int8])
                     .await?
                     .is_empty();
             if !is_outdated {
@@ -89,6 +90,7 @@ impl Publisher {
             .rows_in(
                 handle,
                 &self.db.sql.subscriptions_for_client,
+                &Values::default(),
                 &[Int8, Text, Text, Int8, Int8, Text],
             )
             .await?;
@@ -170,22 +172,5 @@ impl Publisher {
             Ok(kept.insert(read).clone())
         };
         self.db.connections.on_second_connection(reload).await
-    }
-
-    async fn rows_in(
-        &self,
-        handle: &mut PgHandle<'_>,
-        statement: &Statement,
-        columns: &[PgColumn],
-    ) -> Result<Rows> {
-        let result = handle
-            .run(
-                statement,
-                &Values::default(),
-                columns,
-                self.db.connections.link(),
-            )
-            .await;
-        Ok(result.map_err(|error| error.into_error(STORING))?.rows)
     }
 }

@@ -18,6 +18,7 @@ use relaybus::{Error, Result};
 use sqlx::Row;
 
 use super::Publisher;
+use super::Rows;
 use super::atomicity::{Required, explain_rejection};
 use super::rows::MAX_DELAY;
 use crate::postgres::background::{timed_out, timeout};
@@ -33,8 +34,6 @@ use crate::timer_errors::require_enabled;
 const LISTING: &str = "list timers";
 /// Limits how long a server that has stopped responding can delay the timers.
 const LIST_TIMEOUT: Duration = Duration::from_secs(10);
-
-type Rows = Vec<Vec<PgValue<'static>>>;
 
 /// A statement for the caller's transaction.
 struct Call<'a> {
