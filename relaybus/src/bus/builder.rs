@@ -497,10 +497,8 @@ impl<S: EventStore> RelayBusBuilder<S> {
     /// Enables or disables the built-in metrics. When they are enabled, a bus that runs handlers writes its metrics to
     /// the store every ten seconds, where [`Admin`](crate::admin::Admin) reads them. Defaults to true.
     ///
-    /// Workers also read each other's reports. **Without them, healthy events can become dead letters**: a broken worker
-    /// does not pass its retries on, and an old worker does not leave a new event type to a newer one, unless that has subscribed.
-    /// The admin tools then also miss crashes, impaired workers, failing or overdue handlers, and lock waits on your
-    /// own tables.
+    /// Without metrics, the admin tools show no rates or history, and miss the problems that only those reveal. The bus
+    /// still writes its status every ten seconds, because other workers need it to pass on retries and new event types.
     #[doc(alias = "metrics")]
     pub fn reports(mut self, reports: bool) -> Self {
         self.options.reports = reports;

@@ -327,8 +327,7 @@ impl Lifecycle {
                 Err(error) => engine.observers.failure(Stage::Watch, &error),
             }
         }
-        let reports = engine.options.reports && dispatches;
-        let mut reporter = reports.then(|| Reporter::new(engine, &self.dispatchers));
+        let mut reporter = dispatches.then(|| Reporter::new(engine, &self.dispatchers));
         if let Some(reporter) = &mut reporter {
             // Older workers learn from this report which events they must not dead-letter. It is also the only
             // trace of a worker that crashes on its first delivery.

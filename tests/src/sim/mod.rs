@@ -65,7 +65,7 @@ pub enum Mutation {
     RollbackCommits,
     /// Dead letters do not park their keys.
     ForgetParking,
-    /// Workers write no status reports, so a broken worker does not know that healthy ones exist.
+    /// The store returns no status reports, so a broken worker does not know that healthy ones exist.
     HideWorkers,
     /// Cancelling a timer reports success but leaves the timer in the store.
     IgnoreCancels,

@@ -20,7 +20,7 @@ use super::plan::{Batching, HandlerPlan};
 use super::store::SimStore;
 use super::timers::TimerWrites;
 use super::world::{World, lock};
-use super::{Mutation, batch_handlers, handlers, publisher};
+use super::{batch_handlers, handlers, publisher};
 
 /// A process from its start to its end. A restart is another process in the same slot.
 pub(crate) struct Process {
@@ -143,7 +143,6 @@ impl Process {
             .observer(Arc::new(SimObserver(self.clone())))
             .provide(self.clone())
             .dispatcher(options);
-        builder = builder.reports(self.world.mutation != Mutation::HideWorkers);
         for handler in self.plans() {
             if handler.batching != Batching::OneCall {
                 builder = builder.handler(handlers::subscribe(self, &handler));

@@ -3,10 +3,13 @@
 //! The model learns of a statement when it takes effect, even if the response is lost. If a claim's response is lost,
 //! its deliveries are released before the session's next statement, as the store contract requires.
 
+use std::ops::Range;
 use std::sync::Arc;
 
 use relaybus::event::EventId;
-use relaybus::store::operate::{AdminStore, Answer, Change, Page, Record, Step};
+use relaybus::store::operate::{
+    AdminStore, Answer, Change, Page, Record, Report, ReportKind, Step,
+};
 use relaybus::store::timers::{StoredTimer, TimerFound, TimerQuery, TimerWrite};
 use relaybus::store::{
     AppendBatch, Appended, Backend, Capabilities, Completed, DeliveryId, EraseRequest, EventStore,
@@ -355,6 +358,19 @@ impl Interceptor for Link {
             return work.await;
         }
         self.send(name, work).await
+    }
+
+    async fn reports(
+        &self,
+        inner: &dyn AdminStore,
+        kind: ReportKind,
+        range: Range<Timestamp>,
+        limit: usize,
+    ) -> Result<Vec<Report>> {
+        if self.mutation() == Mutation::HideWorkers && kind == ReportKind::Worker {
+            return Ok(Vec::new());
+        }
+        inner.reports(kind, range, limit).await
     }
 
     fn name(&self, _: &dyn Backend) -> &'static str {

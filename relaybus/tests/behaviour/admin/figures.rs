@@ -205,12 +205,12 @@ async fn a_worker_with_several_sessions_is_listed_once_until_it_stops() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_worker_is_listed_even_if_its_status_reports_are_disabled() {
+async fn a_worker_without_metrics_still_writes_its_status() {
     let shop = Shop::new();
     let _worker = started(shop.bus().reports(false).handler(shop.handler("h"))).await;
     shop.publish("h#e", "").await;
     pass(secs(30)).await;
     let [worker] = shop.admin.workers().await.unwrap().try_into().unwrap();
-    assert!(worker.runs(&handler("h")) && worker.report.is_none());
+    assert!(worker.runs(&handler("h")) && worker.report.is_some());
     assert_eq!(total(&shop, HOUR).await, Figure::default());
 }
