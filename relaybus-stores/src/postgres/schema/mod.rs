@@ -63,8 +63,6 @@ pub(crate) struct Schema {
     /// Whether the store may also call the functions that complete by primary key, and that key exists. The sessions
     /// check this at every sweep.
     can_complete_by_id: AtomicBool,
-    /// Whether the store may call the variants of all these functions that compare the timeline.
-    has_timeline_functions: AtomicBool,
     slow_completion_warning: Once,
     /// The cache that maps handler names to the small integers that stand for them in the tables.
     handlers: RwLock<NumberCache>,
@@ -85,7 +83,6 @@ impl Schema {
             connections,
             has_complete_function: AtomicBool::new(false),
             can_complete_by_id: AtomicBool::new(false),
-            has_timeline_functions: AtomicBool::new(false),
             slow_completion_warning: Once::new(),
             handlers: RwLock::default(),
             optional_steps: OptionalSteps::default(),
@@ -98,10 +95,6 @@ impl Schema {
 
     pub(crate) fn can_complete_by_id(&self) -> bool {
         self.can_complete_by_id.load(Ordering::Relaxed)
-    }
-
-    pub(crate) fn has_timeline_functions(&self) -> bool {
-        self.has_timeline_functions.load(Ordering::Relaxed)
     }
 
     pub(crate) fn set_can_complete_by_id(&self, can: bool) {

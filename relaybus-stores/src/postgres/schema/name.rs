@@ -29,7 +29,6 @@ struct Functions {
     are_outdated: bool,
     /// Whether one of [`OPTIONAL_FUNCTIONS`] is missing, and this role owns the tables and can create it.
     can_add: bool,
-    may_compare_timelines: bool,
 }
 
 impl Schema {
@@ -61,8 +60,7 @@ impl Schema {
                 Escaped(&self.names.table("publish"))
             );
         }
-        self.has_timeline_functions
-            .store(found.may_compare_timelines, Ordering::Relaxed);
+
         self.has_complete_function
             .store(found.may_complete && !found.are_outdated, Ordering::Relaxed);
         Ok(())
@@ -70,9 +68,7 @@ impl Schema {
 
     /// Warns once if this worker lacks the functions with which a transactional handler completes fastest.
     pub(crate) fn warn_about_slow_completion(&self) {
-        if self.has_complete_function.load(Ordering::Relaxed)
-            && self.has_timeline_functions.load(Ordering::Relaxed)
-        {
+        if self.has_complete_function() {
             return;
         }
         self.slow_completion_warning.call_once(|| {
@@ -94,7 +90,6 @@ impl Schema {
                 may_complete: row.try_get(0)?,
                 are_outdated: row.try_get(1)?,
                 can_add: row.try_get(2)?,
-                may_compare_timelines: row.try_get(3)?,
             })
         });
         found.map_err(|error| store_error(LOOKING, error))

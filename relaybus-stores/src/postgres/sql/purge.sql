@@ -134,11 +134,11 @@ FROM unnest(:ids::smallint[], :names::text[]) AS n(id, name) ON CONFLICT (name) 
 SELECT to_regclass(:table) IS NOT NULL, getdatabaseencoding()::text
 
 -- name: functions
--- Returns four things: whether this role may call the function `complete`; whether one of the store's functions refers
--- to the tables of another schema, as it does after its schema was renamed or copied; whether this role should create
--- the optional functions; and whether it may call those that compare the timeline. Only the tables' owner should create
+-- Returns three things: whether this role may call `complete` and the `_v2` functions; whether one of the store's functions refers
+-- to the tables of another schema, as it does after its schema was renamed or copied; and whether this role should create
+-- the optional functions. Only the tables' owner should create
 -- functions, because it could not replace another's.
-SELECT coalesce(has_function_privilege(to_regproc('{complete}'), 'EXECUTE'), false),
+SELECT has_function_privilege(to_regproc('{complete}'), 'EXECUTE') IS TRUE AND bool_and(has_function_privilege(v2, 'EXECUTE') IS TRUE),
   EXISTS (SELECT 1 FROM pg_proc WHERE oid IN (to_regproc('{complete}'), to_regproc('{complete_by_id}'), to_regproc('{complete_v2}'), to_regproc('{publish}'))
     AND strpos(prosrc, '{deliveries}') = 0),
   (to_regproc('{complete_by_id}') IS NULL OR to_regproc('{complete_by_ids}') IS NULL OR bool_or(v2 IS NULL)
@@ -146,8 +146,7 @@ SELECT coalesce(has_function_privilege(to_regproc('{complete}'), 'EXECUTE'), fal
       AND strpos(prosrc, 'octet_length(source)') = 0))
     AND current_setting('transaction_read_only') = 'off'
     AND EXISTS (SELECT 1 FROM pg_class WHERE oid = to_regclass('{deliveries}')
-      AND pg_get_userbyid(relowner) = current_user AND has_schema_privilege(relnamespace, 'CREATE')),
-  bool_and(has_function_privilege(v2, 'EXECUTE') IS TRUE)
+      AND pg_get_userbyid(relowner) = current_user AND has_schema_privilege(relnamespace, 'CREATE'))
 FROM unnest(ARRAY[to_regproc('{complete_v2}'), to_regproc('{complete_by_id_v2}'), to_regproc('{complete_by_ids_v2}')]) v2
 
 -- name: settings

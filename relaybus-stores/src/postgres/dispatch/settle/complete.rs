@@ -3,7 +3,7 @@
 //! One message to the server calls the function in `sql/complete_function.sql` and then commits. A message with several
 //! statements cannot have parameters, so the arguments, which are only numbers and times, are written as literals. The
 //! server still caches the plans of the queries inside the function, even behind a connection pooler. If the schema
-//! lacks the function, the store uses `complete_in` and a separate commit.
+//! lacks these functions, the store uses `complete_in` and a separate commit.
 //!
 //! The usual completion calls one of the cheaper functions in `sql/complete_by_id_functions.sql` instead. They take one
 //! fencing token for all deliveries, and record neither history nor late completions. Without the primary key they would
@@ -12,8 +12,8 @@
 //! deliveries.
 //!
 //! Each function has a variant with the suffix `_v2`, which also compares the timeline (see `lease/failover`). The
-//! server then reads the timeline only once per connection, when it plans the comparison. If the schema lacks these
-//! variants, the message itself compares the timeline, which is much more expensive.
+//! server then reads the timeline only once per connection, when it plans the comparison. The plain functions
+//! serve the servers whose timeline the store cannot read.
 //!
 //! No function may become a stored procedure: before PostgreSQL 17, `pg_stat_statements` keeps an entry for each
 //! distinct `CALL`.
@@ -127,17 +127,14 @@ impl Sessions {
 
     /// Builds a statement that calls `function`, and fails unless the server is on `timeline`.
     fn call(&self, function: &str, arguments: &str, timeline: Option<Timeline>) -> String {
-        if let Some(Timeline(id)) = timeline
-            && self.db.schema.has_timeline_functions()
-        {
-            let function = self.db.names.table(&format!("{function}_v2"));
-            return format!("SELECT {function}({id}, {arguments})");
+        let table = |name: &str| self.db.names.table(name);
+        match timeline {
+            Some(Timeline(id)) => format!(
+                "SELECT {}({id}, {arguments})",
+                table(&format!("{function}_v2"))
+            ),
+            None => format!("SELECT {}({arguments})", table(function)),
         }
-        let check = timeline.map(Timeline::check).unwrap_or_default();
-        format!(
-            "SELECT {}({arguments}){check}",
-            self.db.names.table(function)
-        )
     }
 }
 
