@@ -191,7 +191,7 @@ use operate::Answer;
 
 /// The optional features that a store supports. The store contract tests in `relaybus-testing` read these values, and
 /// do not require a feature that is set to `false`.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Capabilities {
     /// Events are persisted and survive a restart of the process.
@@ -226,21 +226,8 @@ pub struct Capabilities {
 impl Capabilities {
     /// Returns capabilities with no features enabled. Set the fields for the features that the store supports.
     #[must_use]
-    pub const fn none() -> Self {
-        Self {
-            durable: false,
-            several_processes: false,
-            completion_history: false,
-            concurrent_writers: false,
-            reports_commits: false,
-            strictest_isolation: None,
-            handler_transactions: None,
-            scheduling: false,
-            timers: false,
-            rejects_stray_writes: false,
-            protects_shared_writes: false,
-            handle_advice: None,
-        }
+    pub fn none() -> Self {
+        Self::default()
     }
 }
 
