@@ -5,6 +5,7 @@
 use std::fmt;
 use std::sync::{Arc, OnceLock};
 
+use crate::codec::json::Object;
 use crate::error::{Error, Result};
 
 /// An event's headers: string names with string values. Cloning is cheap.
@@ -173,34 +174,10 @@ fn write_object(pairs: &[(String, String)]) -> String {
 /// Reads the object in its own order. Text that is no object of strings has no headers: a store row
 /// written by somebody else must not stop a handler that reads none.
 fn read_object(text: &str) -> Vec<(String, String)> {
-    struct Pairs(Vec<(String, String)>);
-    impl<'de> serde::Deserialize<'de> for Pairs {
-        fn deserialize<D: serde::Deserializer<'de>>(
-            deserializer: D,
-        ) -> std::result::Result<Self, D::Error> {
-            struct Visit;
-            impl<'de> serde::de::Visitor<'de> for Visit {
-                type Value = Pairs;
-                fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-                    f.write_str("an object of strings")
-                }
-                fn visit_map<A: serde::de::MapAccess<'de>>(
-                    self,
-                    mut map: A,
-                ) -> std::result::Result<Pairs, A::Error> {
-                    let mut pairs = Vec::new();
-                    while let Some(pair) = map.next_entry()? {
-                        pairs.push(pair);
-                    }
-                    Ok(Pairs(pairs))
-                }
-            }
-            deserializer.deserialize_map(Visit)
-        }
-    }
-    serde_json::from_str::<Pairs>(text)
-        .map(|pairs| pairs.0)
-        .unwrap_or_default()
+    let pair =
+        |(name, value): (&str, &str)| Some((name.to_owned(), serde_json::from_str(value).ok()?));
+    let pairs = Object::read(text).and_then(|object| object.iter().map(pair).collect());
+    pairs.unwrap_or_default()
 }
 
 #[cfg(test)]

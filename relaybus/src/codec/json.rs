@@ -7,11 +7,11 @@ use serde::de::{Deserializer, MapAccess, Visitor};
 use serde_json::value::RawValue;
 
 /// A JSON object.
-pub(super) struct Object<'j>(Vec<(Cow<'j, str>, &'j str)>);
+pub(crate) struct Object<'j>(Vec<(Cow<'j, str>, &'j str)>);
 
 impl<'j> Object<'j> {
     /// The object that a text is, if it is one.
-    pub(super) fn read(text: &'j str) -> Option<Self> {
+    pub(crate) fn read(text: &'j str) -> Option<Self> {
         serde_json::from_str(text).ok()
     }
 
@@ -21,7 +21,7 @@ impl<'j> Object<'j> {
         Some(value)
     }
 
-    pub(super) fn iter(&self) -> impl Iterator<Item = (&str, &'j str)> {
+    pub(crate) fn iter(&self) -> impl Iterator<Item = (&str, &'j str)> {
         self.0.iter().map(|(name, value)| (&**name, *value))
     }
 

@@ -23,7 +23,7 @@
 //! ```
 
 mod cloud_events;
-mod json;
+pub(crate) mod json;
 mod json_envelope;
 mod message;
 mod plain_json;
@@ -39,6 +39,7 @@ pub use plain_json::{PlainJson, fixed, from_field, from_header};
 use std::fmt;
 use std::sync::Arc;
 
+use crate::clock::formats;
 use crate::envelope::{Envelope, fault_of};
 use crate::error::{Error, Result};
 use crate::event::EventType;
@@ -207,4 +208,11 @@ impl From<Refusal> for Error {
             reason: refusal.reason,
         }
     }
+}
+
+fn rfc3339(event: &Envelope) -> Result<String, Refusal> {
+    formats::write(event.occurred_at).ok_or_else(|| {
+        "the event's time is outside the years 0 to 9999, so it cannot be written as RFC 3339"
+            .into()
+    })
 }

@@ -4,8 +4,8 @@ use std::borrow::Cow;
 
 use super::attributes::{Attributes, VERSION};
 use super::{JSON, NO_DATA, behind, check_is_json, media_type, source, without_parameters};
-use crate::clock::formats;
 use crate::codec::message::is_brokers;
+use crate::codec::rfc3339;
 use crate::codec::{Binding, Message, Refusal};
 use crate::envelope::Envelope;
 
@@ -57,15 +57,6 @@ pub(super) fn key_of(event: &Envelope) -> Option<Cow<'_, [u8]>> {
     Some(key.as_str().as_bytes().into())
 }
 
-/// The time of an event as the wire has it.
-pub(super) fn time_of(event: &Envelope) -> Result<String, Refusal> {
-    formats::write(event.occurred_at).ok_or_else(|| {
-        Refusal::new(
-            "the event's time is outside the years 0 to 9999, so it cannot be written as RFC 3339",
-        )
-    })
-}
-
 fn write_kafka<'e>(message: &mut Message<'e>, event: &'e Envelope) -> Result<(), Refusal> {
     message.headers.reserve(9);
     message.push_header("ce_specversion", VERSION);
@@ -75,7 +66,7 @@ fn write_kafka<'e>(message: &mut Message<'e>, event: &'e Envelope) -> Result<(),
     if let Some(name) = source::name_of(&event.source) {
         message.push_header(format!("{KAFKA}{}", source::NAME), name);
     }
-    message.push_header("ce_time", time_of(event)?);
+    message.push_header("ce_time", rfc3339(event)?);
     if let Some(key) = &event.key {
         message.push_header("ce_subject", key.as_str());
     }
@@ -97,7 +88,7 @@ fn write_nats<'e>(message: &mut Message<'e>, event: &'e Envelope) -> Result<(), 
     if let Some(name) = source::name_of(&event.source) {
         message.push_header(format!("{NATS}{}", source::NAME), name);
     }
-    message.push_header("ce-time", time_of(event)?);
+    message.push_header("ce-time", rfc3339(event)?);
     message.push_header("ce-datacontenttype", JSON);
     if let Some(key) = &event.key {
         message.push_header("ce-subject", key.as_str());
@@ -136,7 +127,7 @@ fn write_amqp<'e>(message: &mut Message<'e>, event: &'e Envelope) -> Result<(), 
     if let Some(name) = source::name_of(&event.source) {
         message.push_header(format!("{}{}", AMQP[0], source::NAME), name);
     }
-    message.push_header("cloudEvents:time", time_of(event)?);
+    message.push_header("cloudEvents:time", rfc3339(event)?);
     message.push_header("cloudEvents:datacontenttype", JSON);
     if let Some(key) = &event.key {
         message.push_header("cloudEvents:subject", key.as_str());

@@ -6,10 +6,11 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD_NO_PAD;
 
 use super::attributes::{Attributes, VERSION};
-use super::binary::{self, CONTENT_TYPE, key_of, time_of};
+use super::binary::{self, CONTENT_TYPE, key_of};
 use super::{NO_DATA, behind, check_is_json, media_type, source, without_parameters};
 use crate::codec::json::{Object, Said, push_text, said};
 use crate::codec::message::is_brokers;
+use crate::codec::rfc3339;
 use crate::codec::{Binding, Message, Refusal};
 use crate::envelope::Envelope;
 
@@ -44,7 +45,7 @@ pub(super) fn encode(event: &Envelope, binding: Binding) -> Result<Message<'_>, 
 }
 
 fn document(event: &Envelope) -> Result<String, Refusal> {
-    let time = time_of(event)?;
+    let time = rfc3339(event)?;
     let uri: Cow<'_, str> = source::as_uri(&event.source);
     let attributes = [
         ("specversion", Some(VERSION)),

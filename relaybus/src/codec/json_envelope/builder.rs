@@ -2,9 +2,7 @@
 
 use std::sync::Arc;
 
-use super::mapping::{
-    ExtraValue, HeadersIn, IdFrom, Mapping, Part, RecordKey, TimeFormat, Tree, TypeFrom,
-};
+use super::mapping::{HeadersIn, IdFrom, Mapping, Part, TimeFormat, Tree, TypeFrom};
 use super::{JsonEnvelope, Location};
 use crate::codec::wire_names::WireNames;
 use crate::envelope::Envelope;
@@ -91,27 +89,21 @@ impl NeedsPayload {
 /// broker has a built-in place for it, such as Kafka's record key.
 #[must_use = "call `build` to create the codec"]
 pub struct JsonEnvelopeBuilder {
-    event_type: TypeFrom,
-    id: IdFrom,
-    is_bare: bool,
+    /// Lacks its `body`, `paths` and `message_headers`, which `build` derives from `locations`.
+    mapping: Mapping,
     locations: Vec<(Part, Location)>,
-    headers: HeadersIn,
-    time: TimeFormat,
-    extras: Vec<ExtraValue>,
-    other_fields: Option<String>,
-    field_order: Vec<String>,
-    content_type: Option<String>,
-    record_key: Option<RecordKey>,
     names: Vec<WireType>,
 }
 
 impl JsonEnvelopeBuilder {
     fn new(needed: NeedsPayload, is_bare: bool) -> Self {
-        Self {
+        let mapping = Mapping {
             event_type: needed.event_type,
             id: needed.id,
             is_bare,
-            locations: needed.locations,
+            body: Tree::Object(Vec::new()),
+            paths: Vec::new(),
+            message_headers: Vec::new(),
             headers: HeadersIn::Message,
             time: TimeFormat::default(),
             extras: Vec::new(),
@@ -119,6 +111,10 @@ impl JsonEnvelopeBuilder {
             field_order: Vec::new(),
             content_type: Some("application/json".to_owned()),
             record_key: None,
+        };
+        Self {
+            mapping,
+            locations: needed.locations,
             names: Vec::new(),
         }
     }
@@ -149,7 +145,7 @@ impl JsonEnvelopeBuilder {
 
     /// Sets the format of the `occurred_at` field. Defaults to RFC 3339.
     pub fn time_format(mut self, format: TimeFormat) -> Self {
-        self.time = format;
+        self.mapping.time = format;
         self
     }
 
@@ -165,14 +161,14 @@ impl JsonEnvelopeBuilder {
 
     /// Maps the event's headers to a JSON object at `path` in the body. By default, they are sent as message headers.
     pub fn headers(mut self, path: impl Into<String>) -> Self {
-        self.headers = HeadersIn::Body;
+        self.mapping.headers = HeadersIn::Body;
         self.at(Part::Headers, Location::Body(path.into()))
     }
 
     /// Stores the event's headers as top-level fields of the JSON body. When decoding, every top-level string field
     /// becomes a header, except fields that are mapped to another part of the event, such as its id.
     pub fn headers_at_top_level(mut self) -> Self {
-        self.headers = HeadersIn::TopLevel;
+        self.mapping.headers = HeadersIn::TopLevel;
         self
     }
 
@@ -180,7 +176,7 @@ impl JsonEnvelopeBuilder {
     /// ignores these fields. With this option, decoding collects them into one object and stores it in the payload
     /// under the name `payload_field`. Encoding moves them back to the top level of the body.
     pub fn other_fields(mut self, payload_field: impl Into<String>) -> Self {
-        self.other_fields = Some(payload_field.into());
+        self.mapping.other_fields = Some(payload_field.into());
         self
     }
 
@@ -191,27 +187,27 @@ impl JsonEnvelopeBuilder {
         location: Location,
         value: impl Fn(&Envelope) -> serde_json::Value + Send + Sync + 'static,
     ) -> Self {
-        self.extras.push(Box::new(value));
-        let number = self.extras.len() - 1;
+        self.mapping.extras.push(Box::new(value));
+        let number = self.mapping.extras.len() - 1;
         self.at(Part::Extra(number), location)
     }
 
     /// Sets the order of the body's top-level fields, for consumers that compare messages byte by byte. Fields that are
     /// not listed follow in their default order.
     pub fn field_order<N: Into<String>>(mut self, names: impl IntoIterator<Item = N>) -> Self {
-        self.field_order = names.into_iter().map(Into::into).collect();
+        self.mapping.field_order = names.into_iter().map(Into::into).collect();
         self
     }
 
     /// Sets the content type of outgoing messages. Defaults to `application/json`.
     pub fn content_type(mut self, content_type: impl Into<String>) -> Self {
-        self.content_type = Some(content_type.into());
+        self.mapping.content_type = Some(content_type.into());
         self
     }
 
     /// Omits the content type from outgoing messages.
     pub fn without_content_type(mut self) -> Self {
-        self.content_type = None;
+        self.mapping.content_type = None;
         self
     }
 
@@ -222,7 +218,7 @@ impl JsonEnvelopeBuilder {
         mut self,
         key: impl Fn(&Envelope) -> Option<String> + Send + Sync + 'static,
     ) -> Self {
-        self.record_key = Some(Box::new(key));
+        self.mapping.record_key = Some(Box::new(key));
         self
     }
 
@@ -240,83 +236,64 @@ impl JsonEnvelopeBuilder {
     /// Returns `RELAYBUS_CONFIGURATION` if two fields are mapped to the same location, or if the whole body is the
     /// payload and another field is mapped into the body. Returns `RELAYBUS_WIRE_TYPE_COLLISION` if wire names
     /// conflict.
-    pub fn build(self) -> Result<JsonEnvelope> {
-        if let (TypeFrom::Fixed(fixed), false) = (&self.event_type, self.names.is_empty()) {
+    pub fn build(mut self) -> Result<JsonEnvelope> {
+        if let (TypeFrom::Fixed(fixed), false) = (&self.mapping.event_type, self.names.is_empty()) {
             return Err(refused(&format!(
                 "cannot combine `fixed_type` (here `{fixed}`) with `wire_types`, because its messages have no event type field to rename: remove one of the two"
             )));
         }
         let mut names = WireNames::default();
         names.add(&self.names)?;
-        let spreads = self.headers == HeadersIn::TopLevel || self.other_fields.is_some();
-        if self.is_bare && spreads {
+        let spreads =
+            self.mapping.headers == HeadersIn::TopLevel || self.mapping.other_fields.is_some();
+        if self.mapping.is_bare && spreads {
             return Err(refused(
                 "uses the whole body as its payload, so it cannot have other top-level fields: give the payload a path with `.payload(..)` instead of `.whole_body()`",
             ));
         }
-        let (body, paths, message_headers) = self.located()?;
+        self.locate()?;
         Ok(JsonEnvelope {
-            mapping: Arc::new(Mapping {
-                event_type: self.event_type,
-                id: self.id,
-                is_bare: self.is_bare,
-                body,
-                paths,
-                message_headers,
-                headers: self.headers,
-                time: self.time,
-                extras: self.extras,
-                other_fields: self.other_fields,
-                field_order: self.field_order,
-                content_type: self.content_type,
-                record_key: self.record_key,
-            }),
+            mapping: Arc::new(self.mapping),
             names,
         })
     }
 
     /// The locations, sorted into body and headers.
-    #[allow(
-        clippy::type_complexity,
-        reason = "the three parts go into the mapping one by one"
-    )]
-    fn located(&self) -> Result<(Tree, Vec<(Part, Vec<String>)>, Vec<(Part, String)>)> {
-        let mut body = Tree::Object(Vec::new());
-        let (mut paths, mut headers) = (Vec::new(), Vec::<(Part, String)>::new());
+    fn locate(&mut self) -> Result<()> {
+        let mapping: &mut Mapping = &mut self.mapping;
         for (part, location) in &self.locations {
             match location {
-                Location::Body(path) if self.is_bare => {
+                Location::Body(path) if mapping.is_bare => {
                     return Err(refused(&format!(
                         "uses the whole body as its payload, so no other field can be stored in the body at `{path}`: map that field to a message header instead"
                     )));
                 }
                 Location::Body(path) => {
                     let steps: Vec<String> = path.split('.').map(str::to_owned).collect();
-                    if steps.iter().any(String::is_empty) || !body.insert(&steps, *part) {
+                    if steps.iter().any(String::is_empty) || !mapping.body.insert(&steps, *part) {
                         return Err(refused(&format!(
                             "has an empty segment in the path `{path}`, or maps two fields there: give each \
                              field its own valid path"
                         )));
                     }
-                    paths.push((*part, steps));
+                    mapping.paths.push((*part, steps));
                 }
                 Location::Header(name) => {
-                    let is_taken = |(_, other): &(Part, String)| other.eq_ignore_ascii_case(name);
                     if name.is_empty()
                         || name.eq_ignore_ascii_case(super::write::EVENT_ID)
                         || name.eq_ignore_ascii_case(super::write::CONTENT_TYPE)
-                        || headers.iter().any(is_taken)
+                        || mapping.has_header(name)
                     {
                         return Err(refused(&format!(
                             "cannot map a field to the header `{name}`, because that name is empty, reserved \
                              or already mapped: use another header"
                         )));
                     }
-                    headers.push((*part, name.clone()));
+                    mapping.message_headers.push((*part, name.clone()));
                 }
             }
         }
-        Ok((body, paths, headers))
+        Ok(())
     }
 }
 

@@ -3,9 +3,9 @@
 use std::borrow::Cow;
 
 use super::mapping::{HeadersIn, IdFrom, Mapping, Part, TimeFormat, Tree, TypeFrom};
-use crate::clock::formats;
 use crate::codec::json::{self, Object, is_text, push_text};
 use crate::codec::message::is_brokers;
+use crate::codec::rfc3339;
 use crate::codec::wire_names::WireNames;
 use crate::codec::{Binding, Message, Refusal};
 use crate::envelope::Envelope;
@@ -79,13 +79,6 @@ fn time_of(mapping: &Mapping, event: &Envelope) -> Result<String, Refusal> {
         TimeFormat::EpochMillis => Ok(millis.to_string()),
         TimeFormat::EpochSeconds => Ok(millis.div_euclid(1000).to_string()),
     }
-}
-
-fn rfc3339(event: &Envelope) -> Result<String, Refusal> {
-    formats::write(event.occurred_at).ok_or_else(|| {
-        "the event's time is outside the years 0 to 9999, so it cannot be written as RFC 3339"
-            .into()
-    })
 }
 
 impl Values<'_> {
