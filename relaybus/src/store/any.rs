@@ -248,6 +248,44 @@ impl<T: StoreTransaction> DynTransaction for T {
     }
 }
 
+/// Calls the macro `$each` for the optional methods of [`EventStore`] that take a handle, so that their three erased forms
+/// share one signature.
+macro_rules! for_handle_methods {
+    ($each:ident) => {
+        $each!(subscriptions_in(batch: &'a AppendBatch) -> Option<Versioned>);
+        $each!(server_time_in() -> Option<Timestamp>);
+        $each!(put_timer(timer: &'a TimerWrite<'a>) -> TimerFound);
+        $each!(take_timers(names: &'a [&'a str], now: Timestamp) -> Vec<StoredTimer>);
+    };
+}
+
+macro_rules! declare {
+    ($name:ident($($arg:ident: $type:ty),*) -> $output:ty) => {
+        fn $name<'a>(&'a self, transaction: &'a mut AnyTransaction, $($arg: $type),*)
+            -> BoxFuture<'a, Result<$output>>;
+    };
+}
+
+macro_rules! call_store {
+    ($name:ident($($arg:ident: $type:ty),*) -> $output:ty) => {
+        fn $name<'a>(&'a self, transaction: &'a mut AnyTransaction, $($arg: $type),*)
+            -> BoxFuture<'a, Result<$output>> {
+            Box::pin(async move {
+                self.0.$name(transaction_of::<S>(transaction)?.handle(), $($arg),*).await
+            })
+        }
+    };
+}
+
+macro_rules! call_erased {
+    ($name:ident($($arg:ident: $type:ty),*) -> $output:ty) => {
+        fn $name<'a>(&'a self, transaction: &'a mut AnyTransaction, $($arg: $type),*)
+            -> impl Future<Output = Result<$output>> + Send {
+            self.store.$name(transaction, $($arg),*)
+        }
+    };
+}
+
 /// The methods of [`EventStore`] that take a transaction, with boxed futures.
 trait DynStore: Send + Sync {
     fn begin<'a>(
@@ -259,26 +297,7 @@ trait DynStore: Send + Sync {
         transaction: &'a mut AnyTransaction,
         batch: &'a AppendBatch,
     ) -> BoxFuture<'a, Result<Appended>>;
-    fn subscriptions_in<'a>(
-        &'a self,
-        transaction: &'a mut AnyTransaction,
-        batch: &'a AppendBatch,
-    ) -> BoxFuture<'a, Result<Option<Versioned>>>;
-    fn server_time_in<'a>(
-        &'a self,
-        transaction: &'a mut AnyTransaction,
-    ) -> BoxFuture<'a, Result<Option<Timestamp>>>;
-    fn put_timer<'a>(
-        &'a self,
-        transaction: &'a mut AnyTransaction,
-        timer: &'a TimerWrite<'a>,
-    ) -> BoxFuture<'a, Result<TimerFound>>;
-    fn take_timers<'a>(
-        &'a self,
-        transaction: &'a mut AnyTransaction,
-        names: &'a [&'a str],
-        now: Timestamp,
-    ) -> BoxFuture<'a, Result<Vec<StoredTimer>>>;
+    for_handle_methods!(declare);
     fn complete_in<'a>(
         &'a self,
         transaction: &'a mut AnyTransaction,
@@ -322,52 +341,7 @@ impl<S: EventStore> DynStore for Erased<S> {
         })
     }
 
-    fn subscriptions_in<'a>(
-        &'a self,
-        transaction: &'a mut AnyTransaction,
-        batch: &'a AppendBatch,
-    ) -> BoxFuture<'a, Result<Option<Versioned>>> {
-        Box::pin(async move {
-            self.0
-                .subscriptions_in(transaction_of::<S>(transaction)?.handle(), batch)
-                .await
-        })
-    }
-
-    fn server_time_in<'a>(
-        &'a self,
-        transaction: &'a mut AnyTransaction,
-    ) -> BoxFuture<'a, Result<Option<Timestamp>>> {
-        Box::pin(async move {
-            let handle = transaction_of::<S>(transaction)?.handle();
-            self.0.server_time_in(handle).await
-        })
-    }
-
-    fn put_timer<'a>(
-        &'a self,
-        transaction: &'a mut AnyTransaction,
-        timer: &'a TimerWrite<'a>,
-    ) -> BoxFuture<'a, Result<TimerFound>> {
-        Box::pin(async move {
-            self.0
-                .put_timer(transaction_of::<S>(transaction)?.handle(), timer)
-                .await
-        })
-    }
-
-    fn take_timers<'a>(
-        &'a self,
-        transaction: &'a mut AnyTransaction,
-        names: &'a [&'a str],
-        now: Timestamp,
-    ) -> BoxFuture<'a, Result<Vec<StoredTimer>>> {
-        Box::pin(async move {
-            self.0
-                .take_timers(transaction_of::<S>(transaction)?.handle(), names, now)
-                .await
-        })
-    }
+    for_handle_methods!(call_store);
 
     fn complete_in<'a>(
         &'a self,
@@ -419,37 +393,7 @@ impl EventStore for AnyStore {
         self.store.append(transaction, batch).await
     }
 
-    fn subscriptions_in<'a>(
-        &'a self,
-        transaction: &'a mut AnyTransaction,
-        batch: &'a AppendBatch,
-    ) -> impl Future<Output = Result<Option<Versioned>>> + Send {
-        self.store.subscriptions_in(transaction, batch)
-    }
-
-    fn server_time_in<'a>(
-        &'a self,
-        transaction: &'a mut AnyTransaction,
-    ) -> impl Future<Output = Result<Option<Timestamp>>> + Send {
-        self.store.server_time_in(transaction)
-    }
-
-    fn put_timer<'a>(
-        &'a self,
-        transaction: &'a mut AnyTransaction,
-        timer: &'a TimerWrite<'a>,
-    ) -> impl Future<Output = Result<TimerFound>> + Send {
-        self.store.put_timer(transaction, timer)
-    }
-
-    fn take_timers<'a>(
-        &'a self,
-        transaction: &'a mut AnyTransaction,
-        names: &'a [&'a str],
-        now: Timestamp,
-    ) -> impl Future<Output = Result<Vec<StoredTimer>>> + Send {
-        self.store.take_timers(transaction, names, now)
-    }
+    for_handle_methods!(call_erased);
 
     fn complete_in<'a>(
         &'a self,
