@@ -34,6 +34,17 @@ pub enum Part {
     Admin,
 }
 
+/// Declares hooks, whose default passes the inner part's method of the same name through [`Interceptor::call`].
+macro_rules! hooks {
+    ($($(#[$doc:meta])* fn $name:ident(inner: $inner:ty $(, $arg:ident: $type:ty)*) -> $output:ty, in $part:path;)+) => {
+        $($(#[$doc])*
+        fn $name<'a>(&'a self, inner: $inner $(, $arg: $type)*)
+            -> impl Future<Output = Result<$output>> + Send + 'a {
+            self.call($part, stringify!($name), async move { inner.$name($($arg),*).await })
+        })+
+    };
+}
+
 /// Observes or changes the calls of an [`Intercepted`](super::Intercepted) store. Any release may change this trait.
 ///
 /// Every async call passes through [`call`](Self::call), unless you replace its own hook. To change a call that has no
@@ -87,118 +98,42 @@ pub trait Interceptor: Send + Sync + 'static {
         }
     }
 
-    /// Replaces [`Outbox::open_session`]. The calls of the returned session are intercepted too.
-    fn open_session<'a>(
-        &'a self,
-        inner: &'a dyn Outbox,
-        request: &'a SessionRequest,
-    ) -> impl Future<Output = Result<Box<dyn StoreSession>>> + Send + 'a {
-        self.call(Part::Outbox, "open_session", async move {
-            inner.open_session(request).await
-        })
-    }
+    hooks! {
+        /// Replaces [`Outbox::open_session`]. The calls of the returned session are intercepted too.
+        fn open_session(inner: &'a dyn Outbox, request: &'a SessionRequest)
+            -> Box<dyn StoreSession>, in Part::Outbox;
 
-    /// Replaces [`Outbox::list_timers`].
-    fn list_timers<'a>(
-        &'a self,
-        inner: &'a dyn Outbox,
-        query: &'a TimerQuery,
-    ) -> impl Future<Output = Result<Vec<StoredTimer>>> + Send + 'a {
-        self.call(Part::Outbox, "list_timers", async move {
-            inner.list_timers(query).await
-        })
-    }
+        /// Replaces [`Outbox::list_timers`].
+        fn list_timers(inner: &'a dyn Outbox, query: &'a TimerQuery)
+            -> Vec<StoredTimer>, in Part::Outbox;
 
-    /// Replaces [`Outbox::server_time`].
-    fn server_time<'a>(
-        &'a self,
-        inner: &'a dyn Outbox,
-    ) -> impl Future<Output = Result<Option<Timestamp>>> + Send + 'a {
-        self.call(Part::Outbox, "server_time", async move {
-            inner.server_time().await
-        })
-    }
+        /// Replaces [`Outbox::server_time`].
+        fn server_time(inner: &'a dyn Outbox) -> Option<Timestamp>, in Part::Outbox;
 
-    /// Replaces [`Outbox::watch`].
-    fn watch<'a>(
-        &'a self,
-        inner: &'a dyn Outbox,
-        wake: WakeUp,
-    ) -> impl Future<Output = Result<Option<WatchGuard>>> + Send + 'a {
-        self.call(
-            Part::Outbox,
-            "watch",
-            async move { inner.watch(wake).await },
-        )
-    }
+        /// Replaces [`Outbox::watch`].
+        fn watch(inner: &'a dyn Outbox, wake: WakeUp) -> Option<WatchGuard>, in Part::Outbox;
 
-    /// Replaces [`StoreSession::turn`].
-    fn turn<'a>(
-        &'a self,
-        inner: &'a mut dyn StoreSession,
-        request: &'a TurnRequest<'a>,
-    ) -> impl Future<Output = Result<Turn>> + Send + 'a {
-        self.call(
-            Part::Session,
-            "turn",
-            async move { inner.turn(request).await },
-        )
-    }
+        /// Replaces [`StoreSession::turn`].
+        fn turn(inner: &'a mut dyn StoreSession, request: &'a TurnRequest<'a>)
+            -> Turn, in Part::Session;
 
-    /// Replaces [`StoreSession::settle`].
-    fn settle<'a>(
-        &'a self,
-        inner: &'a mut dyn StoreSession,
-        settlements: &'a [Settlement],
-        now: Timestamp,
-    ) -> impl Future<Output = Result<Vec<Settled>>> + Send + 'a {
-        self.call(Part::Session, "settle", async move {
-            inner.settle(settlements, now).await
-        })
-    }
+        /// Replaces [`StoreSession::settle`].
+        fn settle(inner: &'a mut dyn StoreSession, settlements: &'a [Settlement], now: Timestamp)
+            -> Vec<Settled>, in Part::Session;
 
-    /// Replaces [`RetentionStore::purge`].
-    fn purge<'a>(
-        &'a self,
-        inner: &'a dyn RetentionStore,
-        request: &'a PurgeRequest,
-    ) -> impl Future<Output = Result<Purged>> + Send + 'a {
-        self.call(Part::Retention, "purge", async move {
-            inner.purge(request).await
-        })
-    }
+        /// Replaces [`RetentionStore::purge`].
+        fn purge(inner: &'a dyn RetentionStore, request: &'a PurgeRequest)
+            -> Purged, in Part::Retention;
 
-    /// Replaces [`AdminStore::requeue`].
-    fn requeue<'a>(
-        &'a self,
-        inner: &'a dyn AdminStore,
-        ids: &'a [DeliveryId],
-        now: Timestamp,
-    ) -> impl Future<Output = Result<Vec<Requeued>>> + Send + 'a {
-        self.call(Part::Admin, "requeue", async move {
-            inner.requeue(ids, now).await
-        })
-    }
+        /// Replaces [`AdminStore::requeue`].
+        fn requeue(inner: &'a dyn AdminStore, ids: &'a [DeliveryId], now: Timestamp)
+            -> Vec<Requeued>, in Part::Admin;
 
-    /// Replaces [`AdminStore::step`].
-    fn step<'a>(
-        &'a self,
-        inner: &'a dyn AdminStore,
-        step: &'a Step,
-    ) -> impl Future<Output = Result<Record>> + Send + 'a {
-        self.call(Part::Admin, "step", async move { inner.step(step).await })
-    }
+        /// Replaces [`AdminStore::step`].
+        fn step(inner: &'a dyn AdminStore, step: &'a Step) -> Record, in Part::Admin;
 
-    /// Replaces [`AdminStore::reports`].
-    fn reports<'a>(
-        &'a self,
-        inner: &'a dyn AdminStore,
-        kind: ReportKind,
-        range: Range<Timestamp>,
-        limit: usize,
-    ) -> impl Future<Output = Result<Vec<Report>>> + Send + 'a {
-        self.call(Part::Admin, "reports", async move {
-            inner.reports(kind, range, limit).await
-        })
+        /// Replaces [`AdminStore::reports`].
+        fn reports(inner: &'a dyn AdminStore, kind: ReportKind, range: Range<Timestamp>, limit: usize)
+            -> Vec<Report>, in Part::Admin;
     }
 }
