@@ -295,13 +295,26 @@ impl SqliteStore {
         }
     }
 
-    /// Returns the name and SQL of every statement that the store sends, so that tests can check their query plans.
+    /// Returns the name and SQL of the store's fixed statements, and of the `variants` of its templates, so that tests can
+    /// check their query plans.
     #[doc(hidden)]
     #[must_use]
-    pub fn texts(&self) -> Vec<(String, String)> {
-        let examples = self.db.sql.examples().into_iter();
-        examples
-            .map(|(name, statement)| (name, statement.text().to_owned()))
+    pub fn texts(
+        &self,
+        variants: Vec<(String, &'static str, Vec<sql::Part>)>,
+    ) -> Vec<(String, String)> {
+        let fixed = self
+            .db
+            .sql
+            .all_fixed()
+            .into_iter()
+            .map(|(name, one)| (name.to_owned(), one.clone()));
+        let variants = variants
+            .into_iter()
+            .map(|(name, template, parts)| (name, self.db.sql.variant(template, &parts)));
+        fixed
+            .chain(variants)
+            .map(|(name, one)| (name, one.text().to_owned()))
             .collect()
     }
 

@@ -213,95 +213,11 @@ impl CallPosition {
 }
 
 /// The name of an optional or repeated section of a SQL template, and how many times to include it.
-type Part = (&'static str, usize);
+pub(super) type Part = (&'static str, usize);
 
 /// The cache key of a generated statement: the name of its SQL template, and the optional or repeated sections that it
 /// includes.
 type VariantKey = (&'static str, SmallVec<Part, 10>);
-
-/// A sample statement for the query plan tests: its name, the name of its SQL template, and the template sections to
-/// include.
-type Example = (&'static str, &'static str, &'static [Part]);
-
-/// Representative variants of the statements that are generated on demand, so that tests can check their query plans.
-const EXAMPLES: [Example; 19] = [
-    ("append_one", "append_one", &[("rows", 1)]),
-    (
-        "append",
-        "append",
-        &[("begin", 1), ("rows", 2), ("commit", 1)],
-    ),
-    (
-        "receive",
-        "receive",
-        &[("begin", 1), ("rows", 1), ("commit", 1)],
-    ),
-    (
-        "turn",
-        "turn",
-        &[("renewal", 1), ("completes", 1), ("done", 2)],
-    ),
-    ("probe", "probe", &[("handlers", 4)]),
-    (
-        "claim",
-        "turn",
-        &[("completes", 1), ("done", 2), ("claim", 1), ("handlers", 4)],
-    ),
-    (
-        "claim_followers",
-        "turn",
-        &[
-            ("completes", 1),
-            ("done", 2),
-            ("claim", 1),
-            ("with_followers", 1),
-            ("handlers", 4),
-        ],
-    ),
-    (
-        "claim_limited",
-        "turn",
-        &[
-            ("completes", 1),
-            ("done", 2),
-            ("claim", 1),
-            ("with_followers", 1),
-            ("limited", 1),
-            ("handlers", 4),
-        ],
-    ),
-    (
-        "claim_paused",
-        "turn",
-        &[("claim", 1), ("paused_keys", 1), ("handlers", 4)],
-    ),
-    ("complete_in", "complete_in", &[("done", 1)]),
-    ("reschedule", "reschedule", &[("begin", 1), ("commit", 1)]),
-    (
-        "reschedule_keyed",
-        "reschedule",
-        &[("begin", 1), ("keys", 1), ("commit", 1)],
-    ),
-    ("bury", "bury", &[("begin", 1), ("commit", 1)]),
-    (
-        "bury_keyed",
-        "bury",
-        &[("begin", 1), ("keys", 1), ("commit", 1)],
-    ),
-    (
-        "bury_parked",
-        "bury",
-        &[("begin", 1), ("keys", 1), ("parks", 1), ("commit", 1)],
-    ),
-    (
-        "join_key",
-        "join_key",
-        &[("begin", 1), ("keys", 1), ("commit", 1)],
-    ),
-    ("free", "free", &[("rows", 2)]),
-    ("free_own", "free", &[("own", 1), ("rows", 2)]),
-    ("reorder", "reorder", &[("keys", 2)]),
-];
 
 /// The statements of one store.
 #[derive(Debug)]
@@ -368,40 +284,11 @@ impl Sql {
         variant.entry(key).or_insert_with(make).clone()
     }
 
-    /// Returns the fixed statements and representative generated ones, with their names, for tests. The setup
-    /// statements are left out.
-    pub(super) fn examples(&self) -> Vec<(String, Statement)> {
-        let fixed = self.fixed.all().into_iter().chain(self.operate.all());
-        let mut all: Vec<(String, Statement)> = fixed
-            .map(|(name, statement)| (name.to_owned(), statement.clone()))
-            .collect();
-        all.extend(
-            EXAMPLES.map(|(name, text, parts)| (name.to_owned(), self.variant(text, parts))),
-        );
-        if self.scheduling {
-            let queues = self.queues.all().into_iter();
-            all.extend(queues.map(|(name, statement)| (name.to_owned(), statement.clone())));
-            let parts = [
-                ("claim", 1),
-                ("with_followers", 1),
-                ("queued", 1),
-                ("reads", 2),
-            ];
-            all.push(("claim_queued".to_owned(), self.variant("turn", &parts)));
-        }
-        let timers = self.timers.all().into_iter().filter(|_| self.has_timers);
-        all.extend(timers.map(|(name, statement)| (name.to_owned(), statement.clone())));
-        for status in ["pending", "processing", "completed", "dead", "all"] {
-            let name = match status {
-                "all" => "list".to_owned(),
-                status => format!("list_{status}"),
-            };
-            for (suffix, by_handler) in [("", 0), ("_of_handler", 1)] {
-                let mut parts = statuses(status).to_vec();
-                parts.push(("by_handler", by_handler));
-                all.push((format!("{name}{suffix}"), self.variant("list", &parts)));
-            }
-        }
+    /// Returns the statements that are not generated on demand, with their names, except those of the setup.
+    pub(super) fn all_fixed(&self) -> Vec<(&'static str, &Statement)> {
+        let mut all = [self.fixed.all(), self.operate.all()].concat();
+        all.extend(self.queues.all().into_iter().filter(|_| self.scheduling));
+        all.extend(self.timers.all().into_iter().filter(|_| self.has_timers));
         all
     }
 }
@@ -414,14 +301,21 @@ pub(super) fn statuses(status: &str) -> [Part; 5] {
 }
 
 #[cfg(test)]
+#[path = "../../tests/sqlite/variants.rs"]
+mod variants;
+
+#[cfg(test)]
 mod tests {
     use super::*;
 
     #[test]
     fn every_template_is_used() {
         let sql = Sql::new("relaybus_", true, true, true);
-        let mut used: Vec<Statement> = sql.examples().into_iter().map(|(_, sent)| sent).collect();
-        used.extend(sql.setup.all().into_iter().map(|(_, sent)| sent.clone()));
+        let fixed = [sql.all_fixed(), sql.setup.all()].concat();
+        let mut used: Vec<Statement> = fixed.into_iter().map(|(_, sent)| sent.clone()).collect();
+        for (_, template, parts) in variants::all(true) {
+            used.push(sql.variant(template, &parts));
+        }
         assert!(
             sql.texts.unused(&used).is_empty(),
             "{:?}",

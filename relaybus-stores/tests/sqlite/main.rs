@@ -58,5 +58,6 @@ mod timer_rules;
 mod timers;
 mod turns;
 mod upgrade;
+mod variants;
 mod workers;
 mod wrappers;

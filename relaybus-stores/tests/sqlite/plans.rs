@@ -89,7 +89,7 @@ async fn only_the_listed_statements_scan_a_whole_table() {
     let fixture = Fixture::new().await;
     let mut connection = connect(&fixture).await;
     let (mut checked, mut walked) = (0, Vec::new());
-    for (name, text) in fixture.store.texts() {
+    for (name, text) in fixture.store.texts(crate::variants::all(false)) {
         for statement in statements(&text) {
             for step in plan(&mut connection, &statement).await {
                 checked += 1;
@@ -136,7 +136,7 @@ async fn claims_do_not_sort_the_due_deliveries() {
     let (mut claims, mut ranges) = (0, 0);
     for (name, text) in fixture
         .store
-        .texts()
+        .texts(crate::variants::all(false))
         .into_iter()
         .filter(|(name, _)| name.starts_with("claim"))
     {
@@ -169,7 +169,7 @@ async fn claims_do_not_sort_the_due_deliveries() {
 async fn no_statement_uses_a_bare_parameter_as_its_limit() {
     let fixture = Fixture::new().await;
     let mut limits = 0;
-    for (name, text) in fixture.store.texts() {
+    for (name, text) in fixture.store.texts(crate::variants::all(false)) {
         let binds = |limit: &&str| limit.starts_with(['$', '?']);
         for limit in text.split("LIMIT ").skip(1).filter(binds) {
             limits += 1;

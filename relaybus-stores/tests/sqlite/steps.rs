@@ -73,7 +73,7 @@ async fn fill(
 /// The claim is rolled back.
 async fn steps(fixture: &Fixture) -> (u64, u64, usize) {
     let (mut connection, count) = counted(fixture).await;
-    let texts = fixture.store.texts();
+    let texts = fixture.store.texts(crate::variants::all(false));
     let text = |name: &str| {
         texts
             .iter()

@@ -58,7 +58,7 @@ async fn the_timer_table_is_created_and_required_only_if_timers_are_enabled() {
     assert_eq!(plain.calls(), calls);
     assert!(
         plain
-            .texts()
+            .texts(crate::variants::all(false))
             .iter()
             .all(|(_, text)| !text.contains("timers"))
     );
@@ -160,7 +160,7 @@ async fn setting_or_polling_timers_costs_one_statement() {
 
 fn text(store: &SqliteStore, name: &str) -> String {
     store
-        .texts()
+        .texts(crate::variants::all(false))
         .into_iter()
         .find(|text| text.0 == name)
         .unwrap()
