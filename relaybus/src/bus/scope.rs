@@ -8,7 +8,7 @@ use futures_util::future::BoxFuture;
 
 use super::RelayBus;
 use super::error_probe::Classifier;
-use super::transaction::{Unfinished, Work, attempt};
+use super::transaction::{Unfinished, Work, attempt, rerun};
 use crate::engine::{Engine, Isolated};
 use crate::error::{Error, Result};
 use crate::store::{AnyTransaction, EventStore, IsolationLevel, Lends, StoreTransaction};
@@ -146,28 +146,10 @@ where
         let timeout = engine.options.transaction_timeout;
         let until =
             (engine.clock.monotonic()).saturating_add(timeout.unwrap_or(RETRY_WITHOUT_TIMEOUT));
-        let mut keys: Vec<u64> = Vec::new();
-        for run in 1..attempts.unwrap_or(u32::MAX) {
-            let is_in_time = || attempts.is_some() || engine.clock.monotonic() < until;
-            match attempt(
-                engine,
-                &engine.store,
-                Some(level),
-                &mut keys,
-                lend,
-                work.clone(),
-            )
-            .await
-            {
-                Err(Unfinished::RolledBack(error))
-                    if is_conflict(&error, &engine.store) && is_in_time() => {}
-                ended => return ended.map_err(Unfinished::into_error),
-            }
-            engine.pause_after_conflict(run).await;
-        }
-        attempt(engine, &engine.store, Some(level), &mut keys, lend, work)
-            .await
-            .map_err(Unfinished::into_error)
+        let is_in_time = || attempts.is_some() || engine.clock.monotonic() < until;
+        let may_rerun = |error: &E| is_conflict(error, &engine.store) && is_in_time();
+        let most: u32 = attempts.unwrap_or(u32::MAX);
+        rerun(engine, &engine.store, level, most, may_rerun, lend, work).await
     })
 }
 

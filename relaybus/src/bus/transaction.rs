@@ -133,35 +133,10 @@ impl<S: EventStore> RelayBus<S> {
                 )
                 .into());
             }
-            let mut keys: Vec<u64> = Vec::new();
-            for run in 1..attempts {
-                match attempt(
-                    &self.engine,
-                    &*self.store,
-                    Some(level),
-                    &mut keys,
-                    itself,
-                    work.clone(),
-                )
-                .await
-                {
-                    Err(Unfinished::RolledBack(error))
-                        if level > IsolationLevel::ReadCommitted
-                            && is_conflict(&error, &*self.store) => {}
-                    ended => return ended.map_err(Unfinished::into_error),
-                }
-                self.engine.pause_after_conflict(run).await;
-            }
-            attempt(
-                &self.engine,
-                &*self.store,
-                Some(level),
-                &mut keys,
-                itself,
-                work,
-            )
-            .await
-            .map_err(Unfinished::into_error)
+            let (engine, store) = (&self.engine, &*self.store);
+            let may_rerun =
+                |error: &E| level > IsolationLevel::ReadCommitted && is_conflict(error, store);
+            rerun(engine, store, level, attempts, may_rerun, itself, work).await
         }
     }
 
@@ -229,6 +204,28 @@ pub(super) fn caused_by_conflict(
         Steering::of(error) == Some(Steering::Rerun)
             || store.parts().backend.is_serialization_failure(error)
     })
+}
+
+/// Runs `work` up to `attempts` times, for as long as it is rolled back with an error that `may_rerun` accepts.
+pub(super) async fn rerun<S: EventStore, H: Send + 'static, T: Send, E: From<Error> + Send>(
+    engine: &Arc<Engine>,
+    store: &S,
+    level: IsolationLevel,
+    attempts: u32,
+    may_rerun: impl Fn(&E) -> bool + Send,
+    lend: for<'a> fn(&'a mut S::Transaction) -> Result<&'a mut H>,
+    work: impl for<'a> Work<&'a mut H, Result<T, E>, Fut: Send> + Clone + Send,
+) -> Result<T, E> {
+    let mut keys: Vec<u64> = Vec::new();
+    for run in 1..attempts {
+        match attempt(engine, store, Some(level), &mut keys, lend, work.clone()).await {
+            Err(Unfinished::RolledBack(error)) if may_rerun(&error) => {}
+            ended => return ended.map_err(Unfinished::into_error),
+        }
+        engine.pause_after_conflict(run).await;
+    }
+    let last = attempt(engine, store, Some(level), &mut keys, lend, work);
+    last.await.map_err(Unfinished::into_error)
 }
 
 /// One run: opens a transaction, gives `work` what `lend` takes out of it, commits or rolls back. `contended_keys`
