@@ -6,6 +6,7 @@
 )]
 
 use std::future::Future;
+use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use tokio::task::JoinHandle;
@@ -112,4 +113,9 @@ pub(crate) async fn warn_while_slow<T, F: Future<Output = ()>>(
         value = work => value,
         never = warnings => never,
     }
+}
+
+/// Locks `mutex`, even if a thread panicked while holding it.
+pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -1,11 +1,10 @@
-//! The timeout for connecting to the server, a mutex helper, and re-exports of the task and timer helpers that all
+//! The timeout for connecting to the server, and re-exports of the task, timer and mutex helpers that all
 //! stores share.
 
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 pub(super) use crate::background::{
-    AbortOnDrop, detach, elapsed_since, instant, run_to_completion, sleep, spawn, timeout,
+    AbortOnDrop, detach, elapsed_since, instant, lock, run_to_completion, sleep, spawn, timeout,
 };
 
 /// The timeout for opening or closing a connection, and for a short query such as a ping.
@@ -17,9 +16,4 @@ pub(super) fn timed_out<T>() -> sqlx::Result<T> {
         std::io::ErrorKind::TimedOut,
         "the server did not respond in time",
     )))
-}
-
-/// Locks `mutex`, even if a thread panicked while holding it.
-pub(super) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

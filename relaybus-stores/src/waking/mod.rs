@@ -12,13 +12,14 @@
 
 mod targets;
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Mutex, Weak};
 
 use relaybus::registry::HandlerId;
 use relaybus::store::{SessionRequest, SessionWaker, Watchers};
 
 pub(crate) use self::targets::WakeTargets;
 use self::targets::hash_of;
+use crate::background::lock;
 use crate::lanes::LaneSet;
 
 /// The recipients of one store's wake-ups in this process: plain callbacks (`watchers`), and sessions that are woken
@@ -117,8 +118,4 @@ impl Listener {
             }
         }
     }
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

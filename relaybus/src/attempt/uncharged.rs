@@ -30,9 +30,10 @@
 //! retries still end.
 
 use std::collections::HashMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::Mutex;
 use std::time::Duration;
 
+use crate::panics::lock;
 use crate::store::{DeliveryId, Lease, StoreFault};
 
 /// The number of consecutive conflicts that do not count toward the attempt limit.
@@ -87,7 +88,7 @@ impl Uncharged {
 
     /// Increments and returns the delivery's counts, or returns `None` if the table is full.
     fn count(&self, id: DeliveryId, fault: StoreFault, now: Duration) -> Option<Count> {
-        let mut counts = self.counts();
+        let mut counts = lock(&self.0);
         if counts.len() >= MAX_TRACKED && !counts.contains_key(&id) {
             counts.retain(|_, count| now.saturating_sub(count.last) < KEPT);
             if counts.len() >= MAX_TRACKED {
@@ -107,14 +108,10 @@ impl Uncharged {
 
     /// Resets the counts of a delivery that has succeeded or has been dead-lettered.
     pub(crate) fn ended(&self, lease: &Lease) {
-        let mut counts = self.counts();
+        let mut counts = lock(&self.0);
         if !counts.is_empty() {
             counts.remove(&lease.delivery_id());
         }
-    }
-
-    fn counts(&self) -> MutexGuard<'_, HashMap<DeliveryId, Count>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -205,6 +202,6 @@ mod tests {
             wait(MAX_TRACKED, StoreFault::Broken, KEPT).is_some(),
             "the others are past"
         );
-        assert_eq!(uncharged.counts().len(), 1);
+        assert_eq!(lock(&uncharged.0).len(), 1);
     }
 }

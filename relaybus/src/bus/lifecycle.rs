@@ -1,7 +1,7 @@
 //! The lifecycle states of a bus, and its startup. Shutdown is in the `stop` module.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 
 use tokio::sync::Notify;
 
@@ -16,6 +16,7 @@ use crate::dispatch::{Assignment, Shared};
 use crate::engine::{Engine, is_left_out};
 use crate::error::{Error, ErrorInfo, Result};
 use crate::observe::Stage;
+use crate::panics::lock;
 use crate::registry::States;
 use crate::store::{EventStore, WatchGuard};
 use crate::subscriptions::worker;
@@ -123,12 +124,8 @@ impl Lifecycle {
         Arc::new(states)
     }
 
-    fn lock(&self) -> std::sync::MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     pub(crate) fn is_running(&self) -> bool {
-        matches!(*self.lock(), State::Running(_))
+        matches!(*lock(&self.state), State::Running(_))
     }
 
     /// Whether it is running, and so is its dispatcher where it has one: only a panic ends
@@ -139,7 +136,7 @@ impl Lifecycle {
 
     /// Why the dispatcher of a running bus does not work.
     pub(crate) fn dispatcher_fault(&self) -> Option<ErrorInfo> {
-        match &*self.lock() {
+        match &*lock(&self.state) {
             State::Running(Running { dispatchers, .. }) => {
                 dispatchers.iter().find_map(Dispatcher::fault)
             }
@@ -150,7 +147,7 @@ impl Lifecycle {
     /// Whether only another process can go on: its dispatcher has ended, although
     /// nobody stopped it.
     pub(crate) fn has_failed(&self) -> bool {
-        match &*self.lock() {
+        match &*lock(&self.state) {
             State::Running(Running { dispatchers, .. }) => {
                 dispatchers.iter().any(Dispatcher::has_ended)
             }
@@ -160,7 +157,7 @@ impl Lifecycle {
 
     /// The dispatchers that `until_idle` waits for.
     pub(super) fn running_dispatchers(&self) -> Result<Vec<Arc<Assignment>>> {
-        let cause = match &*self.lock() {
+        let cause = match &*lock(&self.state) {
             State::Running(running) if running.dispatchers.iter().any(Dispatcher::has_ended) => {
                 "has lost a dispatcher: restart the process"
             }
@@ -178,7 +175,7 @@ impl Lifecycle {
     }
 
     fn begin_start(&self) -> Result<Starting<'_>> {
-        let mut state = self.lock();
+        let mut state = lock(&self.state);
         match &*state {
             State::Idle => {
                 *state = State::Starting;
@@ -199,7 +196,7 @@ impl Lifecycle {
     }
 
     fn finish_start(&self, running: Result<Running>) -> Result<()> {
-        let mut state = self.lock();
+        let mut state = lock(&self.state);
         match running {
             Ok(running) => {
                 *state = State::Running(running);
@@ -215,7 +212,7 @@ impl Lifecycle {
     }
 
     pub(super) fn begin_stop(&self) -> Result<StopOf> {
-        let mut state = self.lock();
+        let mut state = lock(&self.state);
         match &*state {
             State::Stopping => return Ok(StopOf::Stopping),
             State::Stopped(result) => return Ok(StopOf::Stopped(*result)),
@@ -237,7 +234,7 @@ impl Lifecycle {
 
     pub(super) fn finish_stop(&self, result: StopResult) {
         self.transports.give_back();
-        *self.lock() = State::Stopped(result);
+        *lock(&self.state) = State::Stopped(result);
         self.stopped.notify_waiters();
     }
 }
@@ -257,7 +254,7 @@ impl Starting<'_> {
 impl Drop for Starting<'_> {
     fn drop(&mut self) {
         if let Some(lifecycle) = self.0 {
-            *lifecycle.lock() = State::Idle;
+            *lock(&lifecycle.state) = State::Idle;
         }
     }
 }
@@ -273,7 +270,7 @@ impl Lifecycle {
 
     /// Subscribes the handlers before a manual run unless `start` is responsible for that, and completes their catch-up.
     pub(super) async fn prepare_manual_run(&self) -> Result<()> {
-        let is_idle: bool = matches!(*self.lock(), State::Idle);
+        let is_idle: bool = matches!(*lock(&self.state), State::Idle);
         if is_idle {
             Box::pin(self.engine.record_retention_once()).await;
         }

@@ -6,7 +6,9 @@
 //! panics is removed from the list, and its session is taken over as usual.
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::Mutex;
+
+use crate::panics::lock;
 
 /// Maps each dispatcher's number to its session's owner name, or to `None` if it could not open a session.
 #[derive(Debug, Default)]
@@ -15,27 +17,23 @@ pub(crate) struct BusSessions(Mutex<BTreeMap<usize, Option<String>>>);
 impl BusSessions {
     /// Whether any dispatcher failed to open its session. The store may still be responding to the others.
     pub(crate) fn lacks_a_session(&self) -> bool {
-        self.lock().values().any(Option::is_none)
+        lock(&self.0).values().any(Option::is_none)
     }
 
     pub(super) fn enter(&self, dispatcher: usize, owner: Option<String>) {
-        self.lock().insert(dispatcher, owner);
+        lock(&self.0).insert(dispatcher, owner);
     }
 
     pub(super) fn leave(&self, dispatcher: usize) {
-        self.lock().remove(&dispatcher);
+        lock(&self.0).remove(&dispatcher);
     }
 
     /// The owner names of the other dispatchers' sessions.
     pub(crate) fn beside(&self, dispatcher: usize) -> Vec<String> {
-        let bus_sessions = self.lock();
+        let bus_sessions = lock(&self.0);
         let others = bus_sessions
             .iter()
             .filter(|(number, _)| **number != dispatcher);
         others.filter_map(|(_, owner)| owner.clone()).collect()
-    }
-
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<usize, Option<String>>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -4,13 +4,14 @@
 //! waits for earlier runs whose callers dropped their futures to release their deliveries.
 
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 
 use tokio::sync::Notify;
 use tokio_util::sync::CancellationToken;
 
 use crate::engine::Engine;
 use crate::error::{Error, Result};
+use crate::panics::lock;
 
 /// The running runs. A run stays listed until it has released all of its deliveries.
 #[derive(Debug, Default)]
@@ -39,24 +40,20 @@ impl ManualRun {
 }
 
 impl ManualRuns {
-    fn running(&self) -> MutexGuard<'_, Vec<Arc<ManualRun>>> {
-        self.running.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Registers a new run. `stop` cancels its handlers.
     pub(super) fn begin(&self, stop: CancellationToken) -> Result<Arc<ManualRun>> {
         let run = Arc::new(ManualRun {
             stop,
             is_abandoned: AtomicBool::new(false),
         });
-        let mut running = self.running();
+        let mut running = lock(&self.running);
         self.check_open()?;
         running.push(run.clone());
         Ok(run)
     }
 
     pub(super) fn ended(&self, run: &Arc<ManualRun>) {
-        self.running().retain(|other| !Arc::ptr_eq(other, run));
+        lock(&self.running).retain(|other| !Arc::ptr_eq(other, run));
         self.one_ended.notify_waiters();
     }
 
@@ -73,13 +70,13 @@ impl ManualRuns {
     /// Prevents new runs at shutdown. Running runs finish the deliveries that they have claimed.
     pub(crate) fn close(&self) {
         // Under the lock, so that one that begins is either listed or refused.
-        let _running = self.running();
+        let _running = lock(&self.running);
         self.is_closed.store(true, Ordering::SeqCst);
     }
 
     /// Cancels the handlers of all running runs.
     pub(crate) fn cancel(&self) {
-        self.running().iter().for_each(|run| run.stop.cancel());
+        lock(&self.running).iter().for_each(|run| run.stop.cancel());
     }
 
     pub(crate) async fn all_ended(&self) {
@@ -101,7 +98,7 @@ impl ManualRuns {
         loop {
             // Asked for before the list is looked at, so that an end between the two is not missed.
             let one_ended = self.one_ended.notified();
-            if !self.running().iter().any(|run| of(run)) {
+            if !lock(&self.running).iter().any(|run| of(run)) {
                 return;
             }
             one_ended.await;

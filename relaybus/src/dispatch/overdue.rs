@@ -9,13 +9,14 @@
 //! dispatcher stalls too and cannot report it; see [`HandlerOverdue`].
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use super::in_flight::{InFlight, Running};
 use crate::engine::Engine;
 use crate::escaped::Escaped;
 use crate::observe::{AttemptInfo, HandlerOverdue, Interest, log_attempt};
+use crate::panics::lock;
 
 /// A handler that is still running this long after its timeout must be blocking its thread. Otherwise its future would
 /// have been dropped.
@@ -26,16 +27,12 @@ const BLOCKS_AFTER: Duration = Duration::from_secs(5);
 pub(crate) struct Overdue(Mutex<BTreeMap<usize, Vec<Running>>>);
 
 impl Overdue {
-    fn list(&self) -> MutexGuard<'_, BTreeMap<usize, Vec<Running>>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     pub(crate) fn now(&self) -> Vec<Running> {
-        self.list().values().flatten().cloned().collect()
+        lock(&self.0).values().flatten().cloned().collect()
     }
 
     pub(super) fn replace(&self, dispatcher: usize, list: Vec<Running>) {
-        self.list().insert(dispatcher, list);
+        lock(&self.0).insert(dispatcher, list);
     }
 
     /// Removes the delivery that `ended` from the list, or all of the dispatcher's entries if it is `None`.
@@ -45,7 +42,7 @@ impl Overdue {
                 Arc::ptr_eq(&one.event, &ended.event) && one.handler == ended.handler
             })
         };
-        if let Some(list) = self.list().get_mut(&dispatcher) {
+        if let Some(list) = lock(&self.0).get_mut(&dispatcher) {
             list.retain(|one| !same(one));
         }
     }

@@ -10,10 +10,11 @@
 //! has become the host, so whichever comes second sees the other.
 
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
-use std::sync::{Arc, LazyLock, Mutex, PoisonError};
+use std::sync::{Arc, LazyLock, Mutex};
 use std::time::Duration;
 
 use crate::engine::Wake;
+use crate::panics::lock;
 
 /// The value of `host` when no dispatcher is isolating a delivery.
 const NOBODY: u64 = 0;
@@ -49,7 +50,7 @@ impl ProcessDispatchers {
 
     /// Adds a dispatcher. `wake` is signalled when the dispatcher may continue.
     pub(super) fn join(&self, wake: Wake) -> Member {
-        let mut members = self.members();
+        let mut members = lock(&self.0.members);
         members.last += 1;
         let number = members.last;
         members.wakes.push((number, wake));
@@ -60,15 +61,8 @@ impl ProcessDispatchers {
         }
     }
 
-    fn members(&self) -> std::sync::MutexGuard<'_, Members> {
-        self.0
-            .members
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-    }
-
     fn wake(&self, who: impl Fn(u64) -> bool) {
-        self.members()
+        lock(&self.0.members)
             .wakes
             .iter()
             .filter(|(number, _)| who(*number))
@@ -173,8 +167,7 @@ impl Drop for Member {
     fn drop(&mut self) {
         self.set(Activity::Idle);
         self.leave();
-        self.process_dispatchers
-            .members()
+        lock(&self.process_dispatchers.0.members)
             .wakes
             .retain(|(number, _)| *number != self.number);
     }

@@ -4,12 +4,13 @@
 //! Unless the store reports commits, the bus wakes the dispatcher 25, 100 and 250 ms after the latest publish. The
 //! regular poll finds events that commit later.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use tokio::sync::Notify;
 
 use crate::clock::Clock;
+use crate::panics::lock;
 use crate::store::Watchers;
 use crate::task;
 
@@ -47,17 +48,13 @@ impl CommitPolls {
         }
     }
 
-    fn lock(&self) -> MutexGuard<'_, Option<Series>> {
-        self.series.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Restarts the series for a publish at `now`. Returns true if no series was active, so the caller must start the
     /// task.
     ///
     /// An earlier wake-up that is already scheduled is kept, so continuous publishing never postpones a wake-up.
     fn published(&self, now: Duration) -> bool {
         let first = now + POLL_DELAYS[0];
-        let mut series = self.lock();
+        let mut series = lock(&self.series);
         let Some(running) = &mut *series else {
             *series = Some(Series {
                 latest_publish: now,
@@ -74,11 +71,11 @@ impl CommitPolls {
     }
 
     fn next(&self) -> Option<Duration> {
-        self.lock().as_ref().map(|series| series.next)
+        lock(&self.series).as_ref().map(|series| series.next)
     }
 
     fn looked(&self, at: Duration) {
-        let mut series = self.lock();
+        let mut series = lock(&self.series);
         let next = series.as_ref().and_then(|running| {
             POLL_DELAYS
                 .iter()

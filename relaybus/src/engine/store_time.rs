@@ -11,10 +11,11 @@
 //! The estimate is the latest time that the store's clock could show, so a delivery that was just stored is never
 //! mistaken for one that is not due yet.
 
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::Mutex;
 use std::time::Duration;
 
 use crate::clock::Timestamp;
+use crate::panics::lock;
 
 /// How old an answer may be for those who are not told the time with each turn.
 const FRESH: Duration = Duration::from_secs(10);
@@ -39,23 +40,18 @@ struct Known {
 }
 
 impl StoreTime {
-    fn lock(&self) -> MutexGuard<'_, Option<Known>> {
-        self.known.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     pub(crate) fn is_known(&self) -> bool {
-        self.lock().is_some()
+        lock(&self.known).is_some()
     }
 
     /// Whether an answer came not long before `now`.
     pub(crate) fn is_fresh(&self, now: Duration) -> bool {
-        self.lock()
-            .is_some_and(|known| now.saturating_sub(known.at) < FRESH)
+        lock(&self.known).is_some_and(|known| now.saturating_sub(known.at) < FRESH)
     }
 
     /// The store's time at `now`.
     pub(crate) fn now(&self, now: Duration) -> Timestamp {
-        let mut known = self.lock();
+        let mut known = lock(&self.known);
         let Some(known) = known.as_mut() else {
             return Timestamp::EPOCH;
         };
@@ -72,7 +68,7 @@ impl StoreTime {
             told.as_micros() - micros(answered),
             told.as_micros() - micros(sent),
         );
-        let mut known = self.lock();
+        let mut known = lock(&self.known);
         if let Some(old) = known.as_mut() {
             let drift = micros(answered.saturating_sub(old.at)) / DRIFT + 1;
             let both = (

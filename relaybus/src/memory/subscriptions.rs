@@ -3,11 +3,12 @@
 //! An append checks the version under the store's mutex. A transaction holds no lock between its append and its commit,
 //! so it is listed as open during that time, and a catch-up waits for it.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 
 use super::MemoryParts;
 use super::state::{EventRow, State};
 use crate::error::{Error, Result};
+use crate::panics::lock;
 use crate::store::AppendBatch;
 use crate::store::operate::{Answer, Page, invalid_cursor};
 use crate::store::subscriptions::{Decide, EventSummary, Scan, Subscription, SubscriptionStore};
@@ -22,20 +23,16 @@ pub(super) struct OpenPublisher(Arc<OpenPublishers>, u64);
 
 impl OpenPublishers {
     pub(super) fn open(self: &Arc<Self>) -> OpenPublisher {
-        let (last, open) = &mut *self.lock();
+        let (last, open) = &mut *lock(&self.0);
         *last += 1;
         open.push(*last);
         OpenPublisher(self.clone(), *last)
-    }
-
-    fn lock(&self) -> MutexGuard<'_, (u64, Vec<u64>)> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
 impl Drop for OpenPublisher {
     fn drop(&mut self) {
-        self.0.lock().1.retain(|number| *number != self.1);
+        lock(&self.0.0).1.retain(|number| *number != self.1);
     }
 }
 
@@ -112,7 +109,7 @@ impl SubscriptionStore for MemoryParts {
 
     fn open_transactions(&self) -> Answer<'_, Vec<String>> {
         self.answer(|_| {
-            let open = self.shared.open_publishers.lock();
+            let open = lock(&self.shared.open_publishers.0);
             let name = |number: &u64| format!("the in-memory transaction {number}");
             Ok(open.1.iter().map(name).collect())
         })

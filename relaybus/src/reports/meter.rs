@@ -1,11 +1,12 @@
 //! The counters of one handler between two reports. An attempt that succeeds takes no lock here.
 
+use std::sync::Mutex;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicU64};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use super::figure::{Figure, Histogram, STEPS};
+use crate::panics::lock;
 use crate::store::operate::ErrorId;
 
 /// How many attempts between two reports are all timed. Reading the clock costs more than the counting.
@@ -67,11 +68,11 @@ impl Meter {
     }
 
     pub(crate) fn failed(&self) {
-        self.failures().failed += 1;
+        lock(&self.failures).failed += 1;
     }
 
     pub(crate) fn died(&self, error: ErrorId) {
-        let mut failures = self.failures();
+        let mut failures = lock(&self.failures);
         failures.dead += 1;
         failures.died_of(error, 1);
     }
@@ -88,11 +89,7 @@ impl Meter {
             handled: self.handled.swap(0, Relaxed),
             wait: histogram(&self.wait),
             run: histogram(&self.run),
-            ..std::mem::take(&mut *self.failures())
+            ..std::mem::take(&mut *lock(&self.failures))
         }
-    }
-
-    fn failures(&self) -> MutexGuard<'_, Figure> {
-        self.failures.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -1,9 +1,10 @@
 //! The list of dispatchers to wake when deliveries may have become due.
 
 use std::fmt;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 
 use super::{SessionWaker, WakeUp, WatchGuard};
+use crate::panics::lock;
 
 /// A list of wake-up callbacks, one for each dispatcher that watches a store.
 ///
@@ -42,7 +43,7 @@ impl Watchers {
     /// Like [`wake`](Self::wake), but leaves out the buses of these sessions, which the store wakes through their
     /// [`SessionWaker`]. A callback that an application or a store wrapper has made is always called.
     pub fn wake_others<'a>(&self, served: impl IntoIterator<Item = &'a SessionWaker> + Clone) {
-        let wakes = Arc::clone(&self.lock().wakes);
+        let wakes = Arc::clone(&lock(&self.0).wakes);
         for (_, wake) in wakes.iter() {
             let mut served = served.clone().into_iter();
             if !served.any(|waker| Arc::ptr_eq(&waker.replaces, wake)) {
@@ -55,13 +56,13 @@ impl Watchers {
     #[doc(hidden)]
     pub fn has_others<'a>(&self, served: impl Iterator<Item = &'a SessionWaker> + Clone) -> bool {
         let is_served = |wake: &WakeUp| served.clone().any(|one| Arc::ptr_eq(&one.replaces, wake));
-        self.lock().wakes.iter().any(|(_, wake)| !is_served(wake))
+        lock(&self.0).wakes.iter().any(|(_, wake)| !is_served(wake))
     }
 
     /// Registers the callback `wake`. It stays registered until the returned guard is dropped.
     #[must_use = "dropping the guard ends the watch"]
     pub fn add(&self, wake: WakeUp) -> WatchGuard {
-        let mut list = self.lock();
+        let mut list = lock(&self.0);
         list.last += 1;
         let number = list.last;
         let added = list.wakes.iter().cloned().chain([(number, wake)]);
@@ -71,16 +72,12 @@ impl Watchers {
             number,
         })
     }
-
-    fn lock(&self) -> MutexGuard<'_, List> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
 }
 
 impl fmt::Debug for Watchers {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Watchers")
-            .field("count", &self.lock().wakes.len())
+            .field("count", &lock(&self.0).wakes.len())
             .finish()
     }
 }
@@ -93,7 +90,7 @@ struct Listed {
 
 impl Drop for Listed {
     fn drop(&mut self) {
-        let mut list = self.watchers.lock();
+        let mut list = lock(&self.watchers.0);
         let others = list.wakes.iter().filter(|(other, _)| *other != self.number);
         list.wakes = Arc::new(others.cloned().collect());
     }

@@ -6,14 +6,16 @@ pub(super) mod server;
 pub(super) mod url;
 
 use std::hash::{BuildHasher, RandomState};
+use std::sync::Mutex;
 use std::sync::atomic::AtomicBool;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use mongodb::bson::RawDocumentBuf;
 use mongodb::options::{ReadPreference, SelectionCriteria};
 use mongodb::{Collection, Database, bson};
 
 use self::clock::ServerClock;
+
+pub(super) use crate::background::lock;
 
 pub(super) const PRIMARY: SelectionCriteria =
     SelectionCriteria::ReadPreference(ReadPreference::Primary);
@@ -85,10 +87,6 @@ impl Connections {
     pub(crate) fn meta(&self) -> &str {
         &self.meta
     }
-}
-
-pub(super) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 /// Returns a random byte, so that concurrent processes choose different retry delays and event positions. It need not

@@ -37,7 +37,7 @@
 //!   other.
 
 use std::collections::VecDeque;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 
 use relaybus::store::{AppendBatch, NewEvent};
@@ -45,7 +45,9 @@ use sqlx::postgres::PgConnection;
 use sqlx::{ConnectOptions, Connection};
 use tokio::sync::oneshot;
 
-use crate::postgres::background::{AbortOnDrop, SERVER_TIMEOUT, sleep, spawn, timed_out, timeout};
+use crate::postgres::background::{
+    AbortOnDrop, SERVER_TIMEOUT, lock, sleep, spawn, timed_out, timeout,
+};
 use crate::postgres::connection::login::CurrentOptions;
 use crate::postgres::connection::pooler::{ServerLink, adapt_options};
 
@@ -178,10 +180,6 @@ impl SharedConnections {
         })
     }
 
-    fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Waits until the caller may use one of the shared connections, or until another publisher has sent the caller's
     /// batch together with its own. `queued` copies the batch for that purpose, and is called only if the caller has to
     /// wait.
@@ -190,7 +188,7 @@ impl SharedConnections {
         queued: impl FnOnce() -> Option<QueuedBatch>,
     ) -> SendOutcome {
         let (number, mut reply) = {
-            let mut state = self.state();
+            let mut state = lock(&self.state);
             if state.is_closed {
                 return SendOutcome::Unsent;
             }
@@ -227,7 +225,7 @@ impl SharedConnections {
 
     /// Removes a publisher from the queue, and returns whether it was still there.
     fn leave(&self, number: u64) -> bool {
-        let mut state = self.state();
+        let mut state = lock(&self.state);
         let index = state
             .waiting
             .iter()
@@ -251,7 +249,7 @@ impl SharedConnections {
     /// is waiting, the connection becomes idle.
     fn release(self: &Arc<Self>, connection: Option<PgConnection>, is_shared: bool) {
         let first = {
-            let mut state = self.state();
+            let mut state = lock(&self.state);
             match (state.first(), connection) {
                 (Some(first), connection) => (first, connection),
                 (None, Some(connection)) if !state.is_closed => {
@@ -294,7 +292,7 @@ impl SharedConnections {
     /// Closes the idle connections. A later publish opens a new one.
     pub(crate) async fn close_free(&self) {
         let free: Vec<IdleConnection> = {
-            let mut state = self.state();
+            let mut state = lock(&self.state);
             state.taken -= state.free.len();
             std::mem::take(&mut state.free)
         };
@@ -310,7 +308,7 @@ impl SharedConnections {
     }
 
     fn end(&self) -> Vec<IdleConnection> {
-        let mut state = self.state();
+        let mut state = lock(&self.state);
         state.is_closed = true;
         state.idle_closer = None;
         let waiting = std::mem::take(&mut state.waiting);
@@ -323,7 +321,7 @@ impl SharedConnections {
 
     /// Drops all idle connections. After one connection has failed, the others have probably failed too.
     fn drop_idle(&self) {
-        let mut state = self.state();
+        let mut state = lock(&self.state);
         let free = std::mem::take(&mut state.free);
         state.taken -= free.len();
         drop(state);
@@ -339,7 +337,7 @@ async fn close_idle(shared: Weak<SharedConnections>) {
             return;
         };
         let idle: Vec<IdleConnection> = {
-            let mut state = shared.state();
+            let mut state = lock(&shared.state);
             let idle: Vec<IdleConnection> = state
                 .free
                 .extract_if(.., |free| std::mem::replace(&mut free.was_idle, true))
@@ -396,7 +394,7 @@ impl ConnectionPermit {
     }
 
     fn waiting(&self, batch: &AppendBatch) -> Vec<BatchedPublish> {
-        let mut state = self.shared.state();
+        let mut state = lock(&self.shared.state);
         let mut others = Vec::new();
         let (mut events, mut bytes) = (batch.events.len(), 0);
         while let Some(next) = state.first() {

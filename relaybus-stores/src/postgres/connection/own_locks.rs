@@ -11,11 +11,12 @@
 
 use std::collections::HashSet;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 
 use relaybus::store::{AppendBatch, Database, NewEvent};
 use relaybus::{Error, Result, event::EventId};
 
+use crate::background::lock;
 use crate::postgres::encoding::args::{key_hash, key_lock_id};
 
 /// An exclusive lock that a publish holds until its transaction ends: on an ordering key, identified by its advisory
@@ -45,10 +46,6 @@ fn locks(event: &NewEvent) -> impl Iterator<Item = Lock> {
 pub(crate) struct OwnLocks(Mutex<Vec<(Database, HashSet<Lock>)>>);
 
 impl OwnLocks {
-    fn all(&self) -> MutexGuard<'_, Vec<(Database, HashSet<Lock>)>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Rejects a batch that needs a lock held by a transaction inside which the caller is running. `own` is the
     /// transaction that stores the batch, whose locks are no obstacle.
     pub(crate) fn reject_self_deadlock(
@@ -56,7 +53,7 @@ impl OwnLocks {
         own: Option<&Database>,
         batch: &AppendBatch,
     ) -> Result<()> {
-        let all = self.all();
+        let all = lock(&self.0);
         for (_, held) in all
             .iter()
             .filter(|(one, _)| Some(one) != own && one.is_around())
@@ -114,17 +111,17 @@ impl TransactionLocks {
     /// Records a timer that the transaction is about to write. Rejects the write if the caller runs inside another
     /// transaction that has written the same timer.
     pub(crate) fn lock_timer(&mut self, name: &str) -> Result<()> {
-        let lock = Lock::Timer(name.to_owned());
+        let wanted = Lock::Timer(name.to_owned());
         let blocks = |(one, held): &(Database, HashSet<Lock>)| {
-            *one != self.transaction && one.is_around() && held.contains(&lock)
+            *one != self.transaction && one.is_around() && held.contains(&wanted)
         };
-        if self.locks.all().iter().any(blocks) {
+        if lock(&self.locks.0).iter().any(blocks) {
             return Err(Error::TransactionRequired {
                 message: "could not set or cancel the timer, because the call runs inside a transaction that has written the same timer, and would deadlock: use that transaction, or wait until it has ended".to_owned(),
             });
         }
         let before: usize = self.count;
-        self.add(std::iter::once(lock));
+        self.add(std::iter::once(wanted));
         self.timers += self.count - before;
         Ok(())
     }
@@ -134,7 +131,7 @@ impl TransactionLocks {
         if taken.peek().is_none() {
             return;
         }
-        let mut all = self.locks.all();
+        let mut all = lock(&self.locks.0);
         if self.count == 0 {
             all.push((self.transaction.clone(), HashSet::new()));
         }
@@ -153,7 +150,7 @@ impl TransactionLocks {
 impl Drop for TransactionLocks {
     fn drop(&mut self) {
         if self.count > 0 {
-            self.locks.all().retain(|(one, _)| *one != self.transaction);
+            lock(&self.locks.0).retain(|(one, _)| *one != self.transaction);
         }
     }
 }

@@ -5,13 +5,13 @@
 //! waits. After it, they fail immediately. That empties the pooler's queue, so the statement, which continues in the
 //! background, gets a server connection.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Mutex, Weak};
 use std::time::{Duration, Instant};
 
 use relaybus::Error;
 
 use super::{CONNECTION_WAIT, Connections};
-use crate::postgres::background::{elapsed_since, instant, run_to_completion, timeout};
+use crate::postgres::background::{elapsed_since, instant, lock, run_to_completion, timeout};
 
 const POOLER_WAIT: Duration = Duration::from_secs(2);
 
@@ -25,12 +25,8 @@ const POOLER_WAIT: Duration = Duration::from_secs(2);
 pub(crate) struct WaitingSince(Mutex<Weak<Instant>>);
 
 impl WaitingSince {
-    fn lock(&self) -> MutexGuard<'_, Weak<Instant>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     fn join(&self) -> Arc<Instant> {
-        let mut shared = self.lock();
+        let mut shared = lock(&self.0);
         let since: Arc<Instant> = shared.upgrade().unwrap_or_else(|| Arc::new(instant()));
         *shared = Arc::downgrade(&since);
         since
@@ -57,7 +53,7 @@ impl Connections {
         let left: Duration = limit.checked_sub(elapsed_since(*since))?;
         let task = run_to_completion(Box::pin(async move {
             let (_since, value) = (since, work.await);
-            *connections.waiting_since.lock() = Weak::new();
+            *lock(&connections.waiting_since.0) = Weak::new();
             value
         }));
         timeout(left, task).await.flatten()

@@ -1,10 +1,10 @@
 //! Keeps the connection of an admin step (one transaction of an admin action) open for a moment. A series of steps,
 //! such as many calls of `requeue`, would otherwise spend most of its time on opening connections.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use crate::postgres::background::{detach, sleep};
+use crate::postgres::background::{detach, lock, sleep};
 use crate::postgres::connection::session_connection::SessionConnection;
 
 const MAX_IDLE: Duration = Duration::from_millis(200);
@@ -16,18 +16,14 @@ const MAX_IDLE: Duration = Duration::from_millis(200);
 pub(crate) struct IdleAdminConnection(Mutex<(Option<SessionConnection>, u64)>);
 
 impl IdleAdminConnection {
-    fn lock(&self) -> MutexGuard<'_, (Option<SessionConnection>, u64)> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     pub(crate) fn take(&self) -> Option<SessionConnection> {
-        self.lock().0.take()
+        lock(&self.0).0.take()
     }
 
     /// Keeps a connection for the next admin action, and closes it if none takes it within `MAX_IDLE`. The connection
     /// must have no open transaction.
     pub(crate) fn put(self: &Arc<Self>, connection: SessionConnection) {
-        let (spare, mut kept) = (Arc::clone(self), self.lock());
+        let (spare, mut kept) = (Arc::clone(self), lock(&self.0));
         kept.1 += 1;
         let (number, replaced) = (kept.1, kept.0.replace(connection));
         drop(kept);
@@ -37,7 +33,7 @@ impl IdleAdminConnection {
             }
             sleep(MAX_IDLE).await;
             let unused: Option<SessionConnection> = {
-                let (connection, latest) = &mut *spare.lock();
+                let (connection, latest) = &mut *lock(&spare.0);
                 connection.take_if(|_| *latest == number)
             };
             if let Some(unused) = unused {

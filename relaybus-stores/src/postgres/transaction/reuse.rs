@@ -9,7 +9,7 @@
 //! exhausting the pool itself: before a transaction takes one of the last connections, it waits briefly for another
 //! transaction to end, and then finds that one's connection kept.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use sqlx::PgPool;
@@ -58,10 +58,6 @@ impl ReusableConnections {
         })
     }
 
-    fn idle(&self) -> MutexGuard<'_, Option<Idle>> {
-        self.idle.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     fn pool_has_spare(&self) -> bool {
         self.pool.num_idle() > 0 || self.pool.size() < self.pool.options().get_max_connections()
     }
@@ -82,7 +78,7 @@ impl ReusableConnections {
 
     /// Takes the most recently used connection.
     pub(crate) fn take(&self) -> Option<Checkout<PooledTransaction>> {
-        let (pooled, since) = self.idle().as_mut()?.pop()?;
+        let (pooled, since) = lock(&self.idle).as_mut()?.pop()?;
         // Do not reuse a connection that has been idle for too long. A background task normally returns it to the pool
         // earlier, but that task cannot run while the application blocks the runtime.
         (elapsed_since(since) < MAX_CHECKOUT && !self.pool.is_closed()).then_some(pooled)
@@ -96,7 +92,7 @@ impl ReusableConnections {
         }
         // Release the permit only when the next transaction can find this connection.
         let _permit = pooled.permit.take();
-        let mut idle = self.idle();
+        let mut idle = lock(&self.idle);
         let needs_task = idle.is_none();
         idle.get_or_insert_default().push((pooled, instant()));
         drop(idle);
@@ -119,7 +115,7 @@ impl Returning {
                 true => MAX_IDLE,
                 false => CHECK_INTERVAL,
             };
-            let mut idle = self.0.idle();
+            let mut idle = lock(&self.0.idle);
             let all = idle.get_or_insert_default();
             all.retain(|(_, since)| elapsed_since(*since) < limit);
             if all.is_empty() {
@@ -131,6 +127,6 @@ impl Returning {
 
 impl Drop for Returning {
     fn drop(&mut self) {
-        *self.0.idle() = None;
+        *lock(&self.0.idle) = None;
     }
 }

@@ -11,13 +11,14 @@
 //! when the connection is dropped.
 
 use std::ops::Deref;
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, Mutex, OnceLock};
 
 use sqlx::sqlite::SqliteConnectOptions;
 use sqlx::{Connection, SqlitePool};
 use tokio::runtime::Handle;
 
 use super::statement_cache::version_in;
+use crate::background::lock;
 use crate::lent::Registered;
 use crate::sqlite::connection::call::{Call, Outcome, run};
 use crate::sqlite::connection::hooks::Hooks;
@@ -61,7 +62,7 @@ impl TransactionPool {
     ///
     /// Also returns the schema version if the connection's cached statements are known to match it.
     pub(super) async fn begin(&self) -> sqlx::Result<(StoreConnection, Option<i64>)> {
-        let Some((mut kept, version, _)) = self.kept().take() else {
+        let Some((mut kept, version, _)) = lock(&self.kept).take() else {
             let begun = self.pool.begin_with("BEGIN IMMEDIATE").await?;
             return Ok((Registered::new(begun, Deref::deref), None));
         };
@@ -79,7 +80,7 @@ impl TransactionPool {
     ) {
         let is_reusable: bool = connection.is_in_transaction()
             && state_in(outcomes).is_some_and(|state| self.first_state.get() == Some(&state));
-        let mut kept = self.kept();
+        let mut kept = lock(&self.kept);
         if is_reusable && !self.pool.is_closed() {
             *kept = Handle::try_current()
                 .ok()
@@ -97,15 +98,11 @@ impl TransactionPool {
     /// Gives the pool back the connection that was kept for the next transaction. sqlx spawns a task to return a
     /// connection, and panics outside a Tokio runtime, so this function enters a runtime first.
     fn return_kept(&self) {
-        if let Some((connection, _, runtime)) = self.kept().take() {
+        if let Some((connection, _, runtime)) = lock(&self.kept).take() {
             let runtime: Handle = Handle::try_current().unwrap_or(runtime);
             let _entered = runtime.enter();
             drop(connection);
         }
-    }
-
-    fn kept(&self) -> MutexGuard<'_, Option<Kept>> {
-        self.kept.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
