@@ -117,7 +117,7 @@ async fn listen_loop(wakeups: ListenGuard, first: Option<PgListener>) {
                 if ours
                     .remote
                     .as_ref()
-                    .is_none_or(|remote| tag != &*remote.tag)
+                    .is_none_or(|remote| tag != remote.sending.tag)
                 {
                     ours.listeners.wake(&WakeTargets::from_text(targets));
                 }
@@ -179,7 +179,7 @@ impl Wakeups {
 
     pub(super) async fn subscribe(&self, mut listener: PgListener) -> sqlx::Result<PgListener> {
         if let Some(remote) = &self.remote {
-            listener.listen(&remote.channel).await?;
+            listener.listen(&remote.sending.channel).await?;
         }
         Ok(listener)
     }

@@ -68,11 +68,7 @@ pub(super) struct Wakeups {
 }
 
 struct Remote {
-    channel: String,
-    tag: Arc<str>,
-    login: CurrentOptions,
-    has_pending: Arc<Notify>,
-    pending: Arc<Mutex<Pending>>,
+    sending: Arc<Sending>,
     sender: Mutex<Option<AbortOnDrop>>,
     allowance: Mutex<Allowance>,
 }
@@ -88,7 +84,7 @@ struct Pending {
 
 impl Remote {
     fn pending(&self) -> MutexGuard<'_, Pending> {
-        lock(&self.pending)
+        lock(&self.sending.pending)
     }
 }
 
@@ -110,11 +106,14 @@ impl Wakeups {
         lock_key: Statement,
     ) -> Self {
         let remote = (mode == WakeUpMode::Notify).then(|| Remote {
-            channel,
-            tag: format!("{:016x}", RandomState::new().hash_one(std::process::id())).into(),
-            login: login.clone(),
-            has_pending: Arc::default(),
-            pending: Arc::default(),
+            sending: Arc::new(Sending {
+                channel,
+                tag: format!("{:016x}", RandomState::new().hash_one(std::process::id())),
+                login: login.clone(),
+                link: Arc::clone(&link),
+                has_pending: Notify::new(),
+                pending: Mutex::default(),
+            }),
             sender: Mutex::default(),
             allowance: Mutex::new(Allowance::new(instant())),
         });
@@ -170,7 +169,7 @@ impl Wakeups {
         self.listeners.wake(targets);
         if let Some(remote) = &self.remote {
             remote.pending().committed.add(targets);
-            self.wake_sender(remote);
+            Self::wake_sender(remote);
         }
     }
 
@@ -195,24 +194,13 @@ impl Wakeups {
         if let Some(remote) = &self.remote {
             lock(&remote.allowance).rejected(instant());
             remote.pending().uncommitted.add(targets);
-            self.wake_sender(remote);
+            Self::wake_sender(remote);
         }
     }
 
-    fn wake_sender(&self, remote: &Remote) {
-        remote.has_pending.notify_one();
-        let mut sender = lock(&remote.sender);
-        if sender.is_none() {
-            let task = Sending {
-                channel: remote.channel.clone(),
-                tag: Arc::clone(&remote.tag),
-                login: remote.login.clone(),
-                link: Arc::clone(&self.link),
-                has_pending: Arc::clone(&remote.has_pending),
-                pending: Arc::clone(&remote.pending),
-            };
-            *sender = Some(spawn(task.run()));
-        }
+    fn wake_sender(remote: &Remote) {
+        remote.sending.has_pending.notify_one();
+        lock(&remote.sender).get_or_insert_with(|| spawn(Arc::clone(&remote.sending).run()));
     }
 
     /// Stops sending notifications, and closes the listening connection. That connection stays open while any session
@@ -230,11 +218,11 @@ impl Wakeups {
 /// The task that sends notifications.
 struct Sending {
     channel: String,
-    tag: Arc<str>,
+    tag: String,
     login: CurrentOptions,
     link: Arc<ServerLink>,
-    has_pending: Arc<Notify>,
-    pending: Arc<Mutex<Pending>>,
+    has_pending: Notify,
+    pending: Mutex<Pending>,
 }
 
 fn payload(tag: &str, targets: &WakeTargets) -> String {
@@ -287,7 +275,7 @@ impl Sending {
     /// Sends at most one notification per [`NOTIFY_INTERVAL`]. Each names the handlers and lanes that have newly
     /// committed deliveries. It also repeats the handlers and lanes of earlier publishes in the application's
     /// transactions, because the store cannot see when those transactions commit.
-    async fn run(self) {
+    async fn run(self: Arc<Self>) {
         let mut connection: Option<PgConnection> = None;
         let mut repeats = Repeats::new(NOTIFY_INTERVAL);
         loop {
