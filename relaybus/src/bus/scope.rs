@@ -8,7 +8,7 @@ use futures_util::future::BoxFuture;
 
 use super::RelayBus;
 use super::error_probe::Classifier;
-use super::transaction::{Unfinished, Work, attempt};
+use super::transaction::{Unfinished, Work, attempt, rerun};
 use crate::engine::{Engine, Isolated};
 use crate::error::{Error, Result};
 use crate::store::{AnyTransaction, EventStore, IsolationLevel, Lends, StoreTransaction};
@@ -92,41 +92,12 @@ impl<H: Send> TransactionScope<H> for &mut H {
 }
 
 /// Runs the body of a `#[transaction]` function once, in a new transaction or in the caller's. Used by generated code.
+///
+/// Boxed, because the compiler cannot prove a future `Send` that has the work and an error with a
+/// lifetime in it, such as `Box<dyn Error + 'static>`, once it has forgotten the lifetimes.
 #[doc(hidden)]
 pub fn run_transaction<'s, H, T, E, F>(
     scope: impl TransactionScope<H> + 's,
-    work: F,
-) -> BoxFuture<'s, Result<T, E>>
-where
-    H: Send + 'static,
-    T: Send + 's,
-    E: From<Error> + Send + 's,
-    F: for<'a> Work<&'a mut H, Result<T, E>, Fut: Send> + Send + 's,
-{
-    run(scope.scope(), None, work)
-}
-
-/// Runs the body of a `#[transaction]` function once, in a transaction with the isolation level `level`. Used by
-/// generated code.
-#[doc(hidden)]
-pub fn run_transaction_at<'s, H, T, E, F>(
-    scope: impl TransactionScope<H> + 's,
-    level: IsolationLevel,
-    work: F,
-) -> BoxFuture<'s, Result<T, E>>
-where
-    H: Send + 'static,
-    T: Send + 's,
-    E: From<Error> + Send + 's,
-    F: for<'a> Work<&'a mut H, Result<T, E>, Fut: Send> + Send + 's,
-{
-    run(scope.scope(), Some(level), work)
-}
-
-/// Boxed, because the compiler cannot prove a future `Send` that has the work and an error with a
-/// lifetime in it, such as `Box<dyn Error + 'static>`, once it has forgotten the lifetimes.
-fn run<'s, H, T, E, F>(
-    scope: Scope<'s, H>,
     level: Option<IsolationLevel>,
     work: F,
 ) -> BoxFuture<'s, Result<T, E>>
@@ -136,8 +107,9 @@ where
     E: From<Error> + Send + 's,
     F: for<'a> Work<&'a mut H, Result<T, E>, Fut: Send> + Send + 's,
 {
+    let scope = scope.scope().0;
     Box::pin(async move {
-        match scope.0 {
+        match scope {
             Where::Open(engine) => {
                 attempt(engine, &engine.store, level, &mut Vec::new(), lend, work)
                     .await
@@ -174,28 +146,10 @@ where
         let timeout = engine.options.transaction_timeout;
         let until =
             (engine.clock.monotonic()).saturating_add(timeout.unwrap_or(RETRY_WITHOUT_TIMEOUT));
-        let mut keys: Vec<u64> = Vec::new();
-        for run in 1..attempts.unwrap_or(u32::MAX) {
-            let is_in_time = || attempts.is_some() || engine.clock.monotonic() < until;
-            match attempt(
-                engine,
-                &engine.store,
-                Some(level),
-                &mut keys,
-                lend,
-                work.clone(),
-            )
-            .await
-            {
-                Err(Unfinished::RolledBack(error))
-                    if is_conflict(&error, &engine.store) && is_in_time() => {}
-                ended => return ended.map_err(Unfinished::into_error),
-            }
-            engine.pause_after_conflict(run).await;
-        }
-        attempt(engine, &engine.store, Some(level), &mut keys, lend, work)
-            .await
-            .map_err(Unfinished::into_error)
+        let is_in_time = || attempts.is_some() || engine.clock.monotonic() < until;
+        let may_rerun = |error: &E| is_conflict(error, &engine.store) && is_in_time();
+        let most: u32 = attempts.unwrap_or(u32::MAX);
+        rerun(engine, &engine.store, level, most, may_rerun, lend, work).await
     })
 }
 

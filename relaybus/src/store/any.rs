@@ -120,7 +120,7 @@ impl AnyTransaction {
 
     /// Downcasts to the store's own transaction type. Returns `None` if the transaction is not a `T`.
     pub fn downcast_mut<T: 'static>(&mut self) -> Option<&mut T> {
-        self.0.as_any_mut().downcast_mut()
+        (&mut *self.0 as &mut dyn Any).downcast_mut()
     }
 }
 
@@ -188,7 +188,7 @@ impl StoreTransaction for AnyTransaction {
     }
 }
 
-trait DynTransaction: Send {
+trait DynTransaction: Any + Send {
     fn commit_boxed(self: Box<Self>) -> BoxFuture<'static, std::result::Result<(), CommitError>>;
     fn rollback_boxed(self: Box<Self>) -> BoxFuture<'static, Result<()>>;
     fn lend(&mut self, wanted: TypeId) -> Option<&mut (dyn Any + Send)>;
@@ -199,8 +199,6 @@ trait DynTransaction: Send {
     fn check_open_boxed(&mut self) -> BoxFuture<'_, Result<()>>;
     fn protect_writes_boxed(&mut self) -> BoxFuture<'_, Result<()>>;
     fn database(&self) -> Option<&Database>;
-    fn as_any_mut(&mut self) -> &mut (dyn Any + Send);
-    fn into_any(self: Box<Self>) -> Box<dyn Any + Send>;
     fn name(&self) -> &'static str;
 }
 
@@ -245,17 +243,47 @@ impl<T: StoreTransaction> DynTransaction for T {
         StoreTransaction::database(self)
     }
 
-    fn as_any_mut(&mut self) -> &mut (dyn Any + Send) {
-        self
-    }
-
-    fn into_any(self: Box<Self>) -> Box<dyn Any + Send> {
-        self
-    }
-
     fn name(&self) -> &'static str {
         std::any::type_name::<T>()
     }
+}
+
+/// Calls the macro `$each` for the optional methods of [`EventStore`] that take a handle, so that their three erased forms
+/// share one signature.
+macro_rules! for_handle_methods {
+    ($each:ident) => {
+        $each!(subscriptions_in(batch: &'a AppendBatch) -> Option<Versioned>);
+        $each!(server_time_in() -> Option<Timestamp>);
+        $each!(put_timer(timer: &'a TimerWrite<'a>) -> TimerFound);
+        $each!(take_timers(names: &'a [&'a str], now: Timestamp) -> Vec<StoredTimer>);
+    };
+}
+
+macro_rules! declare {
+    ($name:ident($($arg:ident: $type:ty),*) -> $output:ty) => {
+        fn $name<'a>(&'a self, transaction: &'a mut AnyTransaction, $($arg: $type),*)
+            -> BoxFuture<'a, Result<$output>>;
+    };
+}
+
+macro_rules! call_store {
+    ($name:ident($($arg:ident: $type:ty),*) -> $output:ty) => {
+        fn $name<'a>(&'a self, transaction: &'a mut AnyTransaction, $($arg: $type),*)
+            -> BoxFuture<'a, Result<$output>> {
+            Box::pin(async move {
+                self.0.$name(transaction_of::<S>(transaction)?.handle(), $($arg),*).await
+            })
+        }
+    };
+}
+
+macro_rules! call_erased {
+    ($name:ident($($arg:ident: $type:ty),*) -> $output:ty) => {
+        fn $name<'a>(&'a self, transaction: &'a mut AnyTransaction, $($arg: $type),*)
+            -> impl Future<Output = Result<$output>> + Send {
+            self.store.$name(transaction, $($arg),*)
+        }
+    };
 }
 
 /// The methods of [`EventStore`] that take a transaction, with boxed futures.
@@ -269,26 +297,7 @@ trait DynStore: Send + Sync {
         transaction: &'a mut AnyTransaction,
         batch: &'a AppendBatch,
     ) -> BoxFuture<'a, Result<Appended>>;
-    fn subscriptions_in<'a>(
-        &'a self,
-        transaction: &'a mut AnyTransaction,
-        batch: &'a AppendBatch,
-    ) -> BoxFuture<'a, Result<Option<Versioned>>>;
-    fn server_time_in<'a>(
-        &'a self,
-        transaction: &'a mut AnyTransaction,
-    ) -> BoxFuture<'a, Result<Option<Timestamp>>>;
-    fn put_timer<'a>(
-        &'a self,
-        transaction: &'a mut AnyTransaction,
-        timer: &'a TimerWrite<'a>,
-    ) -> BoxFuture<'a, Result<TimerFound>>;
-    fn take_timers<'a>(
-        &'a self,
-        transaction: &'a mut AnyTransaction,
-        names: &'a [&'a str],
-        now: Timestamp,
-    ) -> BoxFuture<'a, Result<Vec<StoredTimer>>>;
+    for_handle_methods!(declare);
     fn complete_in<'a>(
         &'a self,
         transaction: &'a mut AnyTransaction,
@@ -332,52 +341,7 @@ impl<S: EventStore> DynStore for Erased<S> {
         })
     }
 
-    fn subscriptions_in<'a>(
-        &'a self,
-        transaction: &'a mut AnyTransaction,
-        batch: &'a AppendBatch,
-    ) -> BoxFuture<'a, Result<Option<Versioned>>> {
-        Box::pin(async move {
-            self.0
-                .subscriptions_in(transaction_of::<S>(transaction)?.handle(), batch)
-                .await
-        })
-    }
-
-    fn server_time_in<'a>(
-        &'a self,
-        transaction: &'a mut AnyTransaction,
-    ) -> BoxFuture<'a, Result<Option<Timestamp>>> {
-        Box::pin(async move {
-            let handle = transaction_of::<S>(transaction)?.handle();
-            self.0.server_time_in(handle).await
-        })
-    }
-
-    fn put_timer<'a>(
-        &'a self,
-        transaction: &'a mut AnyTransaction,
-        timer: &'a TimerWrite<'a>,
-    ) -> BoxFuture<'a, Result<TimerFound>> {
-        Box::pin(async move {
-            self.0
-                .put_timer(transaction_of::<S>(transaction)?.handle(), timer)
-                .await
-        })
-    }
-
-    fn take_timers<'a>(
-        &'a self,
-        transaction: &'a mut AnyTransaction,
-        names: &'a [&'a str],
-        now: Timestamp,
-    ) -> BoxFuture<'a, Result<Vec<StoredTimer>>> {
-        Box::pin(async move {
-            self.0
-                .take_timers(transaction_of::<S>(transaction)?.handle(), names, now)
-                .await
-        })
-    }
+    for_handle_methods!(call_store);
 
     fn complete_in<'a>(
         &'a self,
@@ -398,7 +362,7 @@ impl<S: EventStore> DynStore for Erased<S> {
         request: &'a CommitRequest<'a>,
     ) -> BoxFuture<'a, Result<Option<AnyTransaction>, CompletionError>> {
         Box::pin(async move {
-            let transaction = transaction.0.into_any().downcast::<S::Transaction>();
+            let transaction = (transaction.0 as Box<dyn Any + Send>).downcast::<S::Transaction>();
             let transaction = transaction.map_err(|_| CompletionError::rolled_back(foreign()))?;
             let next = self.0.complete_and_commit(*transaction, request).await?;
             Ok(next.map(AnyTransaction::new))
@@ -429,37 +393,7 @@ impl EventStore for AnyStore {
         self.store.append(transaction, batch).await
     }
 
-    fn subscriptions_in<'a>(
-        &'a self,
-        transaction: &'a mut AnyTransaction,
-        batch: &'a AppendBatch,
-    ) -> impl Future<Output = Result<Option<Versioned>>> + Send {
-        self.store.subscriptions_in(transaction, batch)
-    }
-
-    fn server_time_in<'a>(
-        &'a self,
-        transaction: &'a mut AnyTransaction,
-    ) -> impl Future<Output = Result<Option<Timestamp>>> + Send {
-        self.store.server_time_in(transaction)
-    }
-
-    fn put_timer<'a>(
-        &'a self,
-        transaction: &'a mut AnyTransaction,
-        timer: &'a TimerWrite<'a>,
-    ) -> impl Future<Output = Result<TimerFound>> + Send {
-        self.store.put_timer(transaction, timer)
-    }
-
-    fn take_timers<'a>(
-        &'a self,
-        transaction: &'a mut AnyTransaction,
-        names: &'a [&'a str],
-        now: Timestamp,
-    ) -> impl Future<Output = Result<Vec<StoredTimer>>> + Send {
-        self.store.take_timers(transaction, names, now)
-    }
+    for_handle_methods!(call_erased);
 
     fn complete_in<'a>(
         &'a self,
