@@ -1,5 +1,5 @@
 //! Propagates the correlation id and causation id from the event being handled to the events that its handler
-//! publishes.
+//! publishes, and tells an erasure which handler calls it.
 //!
 //! The event is kept in a task-local, so the handler does not have to pass anything along, whichever bus it publishes
 //! through. Tasks that the handler spawns do not inherit it.
@@ -8,25 +8,47 @@ use std::future::Future;
 use std::sync::Arc;
 
 use crate::envelope::Envelope;
+use crate::event::OrderingKey;
+use crate::handler_id::HandlerId;
+use crate::store::DeliveryId;
 
 tokio::task_local! {
-    static HANDLED: Arc<Envelope>;
+    static HANDLED: Handled;
 }
 
-/// Runs the handler of `event`.
-pub(crate) fn within<F: Future>(
-    event: &Arc<Envelope>,
-    handler: F,
-) -> impl Future<Output = F::Output> {
-    HANDLED.scope(event.clone(), handler)
+/// One call of a handler.
+pub(crate) struct Handled {
+    pub(crate) handler: HandlerId,
+    pub(crate) event: Arc<Envelope>,
+    /// The other events, if the handler takes a batch. No single event is then the cause of what it publishes.
+    pub(crate) others: Option<Box<[Arc<Envelope>]>>,
+}
+
+/// Runs a call of a handler.
+pub(crate) fn within<F: Future>(handled: Handled, handler: F) -> impl Future<Output = F::Output> {
+    HANDLED.scope(handled, handler)
+}
+
+/// The deliveries that are being handled and have this key.
+pub(crate) fn deliveries_with(key: &OrderingKey) -> Vec<DeliveryId> {
+    let found = HANDLED.try_with(|call| {
+        let events = std::iter::once(&call.event).chain(call.others.iter().flatten());
+        let own = events.filter(|event| event.key.as_ref() == Some(key));
+        own.map(|event| DeliveryId::new(call.handler.clone(), event.id.clone())).collect()
+    });
+    found.unwrap_or_default()
+}
+
+fn of_cause(read: impl FnOnce(&Envelope) -> Arc<str>) -> Option<Arc<str>> {
+    HANDLED.try_with(|call| call.others.is_none().then(|| read(&call.event))).ok()?
 }
 
 /// The correlation of the event that is being handled.
 pub(crate) fn correlation_id() -> Option<Arc<str>> {
-    HANDLED.try_with(|event| event.correlation_id.clone()).ok()
+    of_cause(|event| event.correlation_id.clone())
 }
 
 /// The id of the event that is being handled.
 pub(crate) fn event_id() -> Option<Arc<str>> {
-    HANDLED.try_with(|event| Arc::from(event.id.as_str())).ok()
+    of_cause(|event| Arc::from(event.id.as_str()))
 }

@@ -114,6 +114,7 @@ statements! {
         events_between;
         events_by_id;
         events_newest;
+        has_timers;
         ids_of_key;
         give_up = give_up + keys;
         hand_over_dead = hand_over + dead;

@@ -1,6 +1,6 @@
 //! Timers: setting, replacing, cancelling, taking and listing, alone and against another open transaction.
 //!
-//! A store without [`Capabilities::timers`](relaybus::store::Capabilities::timers) must reject each operation instead.
+//! A store without [`Capabilities::timers`](relaybus::store::Capabilities::timers) must reject a set and a take instead.
 
 use std::time::Duration;
 
@@ -24,12 +24,8 @@ async fn open<F: StoreFactory>(factory: &F) -> Option<Rig<'_, F>> {
         .await;
     let taken = store.take_timers(transaction.handle(), &["t"], at(0)).await;
     transaction.commit().await.unwrap();
-    let listed = store
-        .parts()
-        .outbox
-        .list_timers(&TimerQuery::new(at(0), 1))
-        .await;
-    for error in [put.unwrap_err(), taken.unwrap_err(), listed.unwrap_err()] {
+    assert!(!store.parts().admin.has_timers().await.unwrap());
+    for error in [put.unwrap_err(), taken.unwrap_err()] {
         assert_eq!(error.code(), "RELAYBUS_CONFIGURATION", "{error}");
     }
     rig.close().await;

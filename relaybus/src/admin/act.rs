@@ -18,7 +18,7 @@ use super::subscriptions::Retired;
 use crate::clock::Timestamp;
 use crate::error::{Error, ErrorInfo, Result};
 use crate::handler_id::HandlerId;
-use crate::store::operate::{Change, Count, Delivery, Page, Pause, Record, Step};
+use crate::store::operate::{Change, Count, Delivery, Page, Pause, PauseTarget, Record, Step};
 use crate::store::{DeliveryId, DeliveryStatus, PurgeRequest};
 use crate::text::ascii_json;
 
@@ -38,6 +38,8 @@ impl Admin {
     /// # Errors
     /// Returns `RELAYBUS_FORBIDDEN` if this `Admin` or the actor has an access level below [`Level::Act`]. It can also
     /// return the same errors as [`Admin::plan`]. After a store error, it is safe to submit the same plan again.
+    /// An [erasure](Action::EraseKey) returns `RELAYBUS_CONFIGURATION` for work that it may not delete, and
+    /// `RELAYBUS_POSTPONED` to a handler that must wait for others.
     ///
     /// # Cancel safety
     /// If the future is dropped, the completed transactions stay committed and recorded. Call
@@ -89,14 +91,13 @@ impl Admin {
         self.stop(self.record(number).await?, why).await
     }
 
-    async fn stop(&self, mut record: Record, why: String) -> Result<ActionRecord> {
+    pub(super) async fn stop(&self, mut record: Record, why: String) -> Result<ActionRecord> {
         while !record.is_finished {
             let mut progress = Progress::of(&record)?;
             (progress.place, progress.stopped) = (None, Some(why.clone()));
             (progress.stage, progress.updated_at) = (Stage::None, self.now().await?);
-            record = self
-                .step(&progress, record.steps, NextChange::One(NOTHING))
-                .await?;
+            let change: NextChange = self.last_change(&mut progress, &record).await?;
+            record = self.step(&progress, record.steps, change).await?;
         }
         Ok(Progress::of(&record)?.shown(&record))
     }
@@ -116,6 +117,9 @@ impl Admin {
         mut progress: Progress,
         mut record: Option<Record>,
     ) -> Result<ActionRecord> {
+        if let Action::EraseKey { .. } = progress.action {
+            return Box::pin(self.erase(progress, record)).await;
+        }
         loop {
             if let Some(refusal) = self.refusal(&progress.action).await? {
                 // Stop the action here. Otherwise it would stay listed as interrupted forever.
@@ -195,12 +199,7 @@ impl Admin {
                 .map_or(NOTHING, Change::RunNow),
             Action::GiveUp { delivery } => self.pending(&delivery).await?.map_or(NOTHING, give_up),
             Action::Deliver { delivery } => Change::deliver(delivery),
-            Action::Pause(target) => Change::Pause(Pause {
-                target,
-                since: progress.at,
-                actor: progress.actor.clone(),
-                reason: progress.reason.clone(),
-            }),
+            Action::Pause(target) => return self.next_pause(progress, target).await,
             Action::Resume(target) => Change::Resume(target),
             Action::HandOver { from, to } => self.next_hand_over(progress, from, to).await?,
             Action::EndSession { session } => Change::EndSession(session),
@@ -239,11 +238,26 @@ impl Admin {
             Action::SkipBackfill { handler } => {
                 self.forget_left(&handler).await.map(|()| NOTHING)?
             }
-            Action::EraseKey { key } => return self.next_erase_change(progress, &key).await,
+            Action::EraseKey { .. } => NOTHING,
             Action::Backfill { handler, since } => {
                 return self.next_backfill_change(progress, &handler, since).await;
             }
         }))
+    }
+
+    /// An operator's pause replaces that of an erasure, which would end by itself.
+    async fn next_pause(&self, progress: &Progress, target: PauseTarget) -> Result<NextChange> {
+        let is_replaced = |old: &Pause| old.target == target && old.is_of_erasure();
+        let replaces: bool = self.pauses().await?.iter().any(is_replaced);
+        let end: Option<Change> = replaces.then(|| Change::EndPause(target.clone()));
+        let pause = Change::Pause(Pause {
+            target,
+            since: progress.at,
+            actor: progress.actor.clone(),
+            reason: progress.reason.clone(),
+        });
+        let changes = end.into_iter().chain([pause]);
+        Ok(NextChange::Each(changes.map(|one| (one, progress.updated_at)).collect()))
     }
 
     /// Unsubscribes the old handler first, so that no new deliveries arrive for it afterwards.
@@ -380,7 +394,7 @@ fn kept(text: &str) -> String {
 fn is_counted(action: &Action) -> bool {
     match action {
         Action::Purge { completed, .. } => completed.is_none(),
-        Action::Backfill { .. } | Action::EraseKey { .. } => false,
+        Action::Backfill { .. } => false,
         _ => true,
     }
 }

@@ -150,13 +150,20 @@ pub enum Action {
         /// The setting, as in [`RetentionRecord::setting`](super::RetentionRecord::setting).
         setting: String,
     },
-    /// Erases the payloads, headers and error texts of the stored events with one ordering key, deletes their pending
-    /// deliveries and dead letters, and cancels the key's timers. See [the manual](crate::docs::customers#erasing-a-key).
+    /// Erases the payloads, headers and error texts of the stored events with one ordering key. It changes nothing if they
+    /// have unfinished deliveries, dead letters or timers, unless `discard` is set. A handler can erase its own event's
+    /// key. See [the manual](crate::docs::customers#erasing-a-key).
     #[doc(alias("forget", "gdpr"))]
     #[non_exhaustive]
     EraseKey {
         /// The ordering key.
         key: OrderingKey,
+        /// Unless this is empty, only events and timers of these types are erased, with their `DeadLettered` events.
+        #[serde(default, skip_serializing_if = "Vec::is_empty")]
+        types: Vec<EventType>,
+        /// Whether to delete the unfinished deliveries, dead letters and timers.
+        #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+        discard: bool,
     },
 }
 
@@ -196,7 +203,26 @@ impl Action {
     /// Creates an action that erases the data of the ordering key `key`.
     #[must_use]
     pub fn erase_key(key: OrderingKey) -> Self {
-        Self::EraseKey { key }
+        Self::EraseKey { key, types: Vec::new(), discard: false }
+    }
+
+    /// Limits an erasure to these event types, in addition to those of earlier calls. It has no effect on other actions.
+    #[must_use]
+    pub fn of_types(mut self, event_types: impl IntoIterator<Item = EventType>) -> Self {
+        if let Self::EraseKey { types, .. } = &mut self {
+            types.extend(event_types);
+        }
+        self
+    }
+
+    /// Lets an erasure delete its key's unfinished deliveries, dead letters and timers, as `--discard` does. It has no
+    /// effect on other actions.
+    #[must_use]
+    pub fn discard_work(mut self) -> Self {
+        if let Self::EraseKey { discard, .. } = &mut self {
+            *discard = true;
+        }
+        self
     }
 
     /// Returns the handlers that the action names.
@@ -317,10 +343,11 @@ impl Action {
             Self::SkipBackfill { handler } => Command::new("backfill")
                 .argument(handler)
                 .flag("none", true),
-            Self::EraseKey { key } if key.as_str().starts_with('-') => {
-                Command::new("erase --").argument(key)
+            Self::EraseKey { key, types, discard } => {
+                let command = types.iter().fold(command, |command, name| command.option("type", Some(name)));
+                // The flag without a name ends the options.
+                command.flag("discard", *discard).flag("", key.as_str().starts_with('-')).argument(key)
             }
-            Self::EraseKey { key } => command.argument(key),
             Self::CancelTimer { name } if name.starts_with('-') => {
                 Command::new("timers cancel --").argument(name)
             }

@@ -16,7 +16,7 @@ use crate::handler_id::HandlerId;
 use crate::redaction::Secrets;
 use crate::store::operate::bodies::{BYTES_AT_ONCE, EVENTS_AT_ONCE, each_event};
 use crate::store::operate::{Counting, Delivery, ErrorId, Listing, Page, StoredEvent, pattern_of};
-use crate::store::{DeliveryId, DeliveryStatus, MAX_PAGE};
+use crate::store::{DeliveryId, DeliveryStatus, MAX_PAGE, is_erased};
 use crate::trace::trace_context_of;
 
 /// The maximum number of non-matching deliveries that are skipped for one page.
@@ -107,6 +107,8 @@ pub struct EventView {
     pub payload: Option<String>,
     /// The size of the payload in bytes, before redaction.
     pub payload_bytes: usize,
+    /// Whether the payload and the headers have been erased.
+    pub is_erased: bool,
 }
 
 impl EventView {
@@ -344,6 +346,7 @@ impl Admin {
             headers: headers.unwrap_or_default(),
             payload: shown(event.payload.as_str()),
             payload_bytes: event.payload.as_str().len(),
+            is_erased: is_erased(event),
         }
     }
 

@@ -182,7 +182,7 @@ impl Admin {
         if let (Why::Running { since: None, .. }, Some(rate)) =
             (why, policy.and_then(|policy| policy.key_rate.as_ref()))
         {
-            *sentence += &format!(". It stays claimed while it waits for `key_rate = \"{rate}\"`");
+            *sentence += &format!(". It stays claimed while it waits for `key_rate = \"{rate}\"`, unless you pause its key");
         }
         if let Some(cause) = self.outside_cause(head, why, facts).await {
             *sentence += &cause;
@@ -333,7 +333,7 @@ pub(super) fn may_have_removed(
             from == handler && event.handlers.contains(to)
         }
         Action::Purge { dead, .. } => is_addressed && dead.is_some(),
-        Action::EraseKey { key } => is_addressed && event.key.as_ref() == Some(key),
+        Action::EraseKey { key, .. } => is_addressed && event.key.as_ref() == Some(key),
         _ => false,
     };
     concerns_it && record.count > 0 && record.updated_at >= event.stored_at

@@ -36,7 +36,7 @@ pub struct Plan {
     /// How many items the action would change. Zero means that there is nothing to do, and `None` means that the
     /// count is not known until the action runs.
     pub count: Option<Count>,
-    /// A lower bound on the number of dead letters or pending deliveries that the action would delete
+    /// A lower bound on the number of dead letters, pending deliveries and erased timers that the action would delete
     /// permanently.
     #[serde(default)]
     pub deletes: u64,
@@ -165,8 +165,8 @@ impl Admin {
             Action::ClearRetention { setting } => {
                 self.plan_clear_retention(&mut plan, setting).await?;
             }
-            Action::EraseKey { key } => self.plan_erase(&mut plan, key).await?,
-            Action::CancelTimer { name } => self.plan_cancel_timer(&mut plan, name)?,
+            Action::EraseKey { .. } => self.plan_erase(&mut plan).await?,
+            Action::CancelTimer { name } => self.plan_cancel_timer(&mut plan, name).await?,
             Action::SkipBackfill { handler } => self.plan_skip_backfill(&mut plan, handler).await?,
             Action::Backfill { handler, since } => {
                 self.plan_backfill(&mut plan, handler, *since).await?
@@ -295,11 +295,10 @@ impl Admin {
             Some(key) => format!("The key {key} of {handler}"),
             None => format!("The handler {handler}"),
         };
-        let is_paused = self
-            .pauses()
-            .await?
-            .iter()
-            .any(|pause| pause.target == *target);
+        let is_paused: bool = match plan.action {
+            Action::Pause(_) => self.has_lasting_pause(target).await?,
+            _ => self.pauses().await?.iter().any(|pause| pause.target == *target),
+        };
         let mut limits = 0;
         if matches!(plan.action, Action::Resume(_)) && target.key.is_none() {
             let all = self.rate_limits_at(plan.at).await?;

@@ -197,7 +197,10 @@ pub(crate) enum Stage {
     DiscardingPending,
     DiscardingDead,
     Cancelling,
+    /// Only release 0.12.0 writes this stage of an erasure.
     CancellingTimers,
+    /// Release 0.12.0 cannot read this stage, so it cannot continue the erasure by its own rules.
+    Erasing,
 }
 
 impl Progress {
@@ -217,13 +220,13 @@ impl Progress {
     }
 
     pub(super) fn shown(self, record: &Record) -> ActionRecord {
+        let erasure: Erasure = self.erasure.clone().unwrap_or_default();
         let left_to_delete = match self.action {
             _ if record.is_finished => 0,
             Action::Discard { .. } => self.deletes.saturating_sub(self.selected),
             // Dead letters go first.
-            Action::Purge { .. } | Action::Unsubscribe { .. } | Action::EraseKey { .. } => {
-                self.deletes.saturating_sub(record.count)
-            }
+            Action::Purge { .. } | Action::Unsubscribe { .. } => self.deletes.saturating_sub(record.count),
+            Action::EraseKey { .. } => self.deletes.saturating_sub(erasure.deleted(record)),
             _ => self.deletes,
         };
         let unsubscribed = match self.action {
@@ -233,9 +236,8 @@ impl Progress {
         let count: u64 = match self.action {
             Action::CancelTimer { .. } => self.selected,
             Action::ClearRetention { .. } | Action::SkipBackfill { .. } => self.planned,
-            Action::EraseKey { .. } => {
-                record.count + self.erasure.as_ref().map_or(0, Erasure::changed)
-            }
+            Action::EraseKey { .. } => erasure.changed(record),
+            Action::Pause(_) => record.count.min(1),
             _ => record.count.saturating_sub(self.uncounted),
         };
         ActionRecord {
@@ -288,7 +290,7 @@ impl Progress {
                 .erasure
                 .clone()
                 .unwrap_or_default()
-                .outcome(record.count, record.is_finished),
+                .outcome(record),
             Action::SkipBackfill { .. } if self.planned > 0 => {
                 "The past events are skipped".to_owned()
             }

@@ -9,13 +9,14 @@ use super::subscriptions::Retired;
 use super::words::span;
 use crate::error::{Error, Result};
 use crate::handler_id::HandlerId;
+use crate::store::operate::PauseTarget;
 
 const MAX_SPREAD: Duration = Duration::from_secs(30 * 86_400);
 
 impl Admin {
     /// Returns the error if the action must be rejected. This is checked again before each step, because a plan
     /// may be outdated or constructed manually.
-    pub(super) async fn refusal(&self, action: &Action) -> Result<Option<Error>> {
+    pub(crate) async fn refusal(&self, action: &Action) -> Result<Option<Error>> {
         let refusal = match action {
             Action::Requeue {
                 spread: Some(spread),
@@ -74,6 +75,12 @@ impl Admin {
             .await?
             .iter()
             .any(|worker| worker.runs(handler)))
+    }
+
+    /// Whether exactly this target has a pause other than an erasure's.
+    pub(crate) async fn has_lasting_pause(&self, target: &PauseTarget) -> Result<bool> {
+        let pauses = self.pauses().await?;
+        Ok(pauses.iter().any(|pause| pause.target == *target && !pause.is_of_erasure()))
     }
 
     pub(crate) async fn is_paused(&self, handler: &HandlerId) -> Result<bool> {

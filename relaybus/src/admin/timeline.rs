@@ -1,11 +1,13 @@
 //! Lists the timers and events of one ordering key, each event with the state of its deliveries.
 
+use std::cmp::Reverse;
 use std::time::Duration;
 
 use serde::Serialize;
 
 use super::deliveries::EventView;
 use super::handle::Admin;
+use super::records::{ActionRecord, Progress};
 use super::timers::Timer;
 use crate::error::Result;
 use crate::event::OrderingKey;
@@ -18,6 +20,8 @@ use crate::store::{DEFAULT_PAGE, DeliveryStatus, is_erased};
 const BUDGET: Duration = Duration::from_millis(500);
 /// Begins a cursor within the timers, which are scanned before the events.
 const IN_TIMERS: &str = "t:";
+/// The cursor of the first page of events.
+const FIRST_EVENTS: &str = ".";
 
 /// One page of [`Admin::timeline`].
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
@@ -26,10 +30,12 @@ const IN_TIMERS: &str = "t:";
 pub struct Timeline {
     /// The pending timers whose events have the key, earliest due time first.
     pub timers: Vec<Timer>,
-    /// The key's stored events, newest first. PostgreSQL lists them in descending order of id, which is the same unless
-    /// publishers choose the ids.
+    /// The key's stored events, newest first. On PostgreSQL, a later page can have newer events if publishers choose
+    /// the ids.
     pub events: Vec<TimelineEvent>,
-    /// About how many stored events this call has scanned.
+    /// On the first page, an erasure of the key that has not finished. [`Admin::continue_action`] finishes it.
+    pub erasure: Option<ActionRecord>,
+    /// At least how many stored events this call has scanned.
     pub scanned: u64,
     /// The cursor for the next page, or `None` on the last page.
     pub next: Option<String>,
@@ -81,6 +87,9 @@ impl Admin {
     pub async fn timeline(&self, key: &OrderingKey, after: Option<&str>) -> Result<Timeline> {
         let deadline: Duration = self.clock.monotonic() + BUDGET;
         let mut timeline = Timeline::default();
+        if after.is_none() && let Some(record) = self.unfinished_erasures(key).await?.pop() {
+            timeline.erasure = Progress::of(&record).ok().map(|progress| progress.shown(&record));
+        }
         let mut cursor: String = after.unwrap_or(IN_TIMERS).to_owned();
         loop {
             timeline.next = if let Some(after) = cursor.strip_prefix(IN_TIMERS) {
@@ -94,10 +103,10 @@ impl Admin {
                 );
                 Some(
                     page.next
-                        .map_or_else(|| ".".to_owned(), |next| format!("{IN_TIMERS}{next}")),
+                        .map_or_else(|| FIRST_EVENTS.to_owned(), |next| format!("{IN_TIMERS}{next}")),
                 )
             } else {
-                let page = self.key_page(key, Some(&cursor)).await?;
+                let page = self.key_page(key, Some(&*cursor).filter(|text| *text != FIRST_EVENTS)).await?;
                 timeline
                     .events
                     .extend(self.timeline_events(page.events).await?);
@@ -109,9 +118,11 @@ impl Admin {
                 Some(next) if !is_full && self.clock.monotonic() < deadline => {
                     cursor.clone_from(next)
                 }
-                _ => return Ok(timeline),
+                _ => break,
             }
         }
+        timeline.events.sort_by_key(|one| Reverse(one.event.stored_at));
+        Ok(timeline)
     }
 
     async fn timeline_events(&self, events: Vec<StoredEvent>) -> Result<Vec<TimelineEvent>> {

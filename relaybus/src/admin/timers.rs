@@ -9,9 +9,9 @@ use crate::clock::Timestamp;
 use crate::engine::TimerBody;
 use crate::error::Result;
 use crate::event::{EventType, OrderingKey};
-use crate::publish::{cancel_timer, check_timer};
+use crate::publish::{check_timer_name, emptying};
 use crate::store::operate::{Count, Page, invalid_cursor};
-use crate::store::timers::{StoredTimer, TimerQuery};
+use crate::store::timers::{StoredTimer, TimerFound, TimerQuery, unsupported};
 use crate::store::{DEFAULT_PAGE, EventStore, StoreTransaction};
 
 /// How many pages of cancelled timers one call skips.
@@ -49,7 +49,7 @@ impl Timer {
 
 impl Admin {
     /// Returns a page of at most `limit` pending timers, and at most 100, earliest due time first. `after` is the [`Page::next`] of the
-    /// previous page. The list is empty if the store has no timers.
+    /// previous page. It finds them even if this store was opened without `timers(true)`.
     ///
     /// # Errors
     /// Returns `RELAYBUS_CONFIGURATION` for an invalid cursor, and the store's error if the query fails.
@@ -77,7 +77,7 @@ impl Admin {
         limit: usize,
     ) -> Result<Page<Timer>> {
         let (mut items, mut has_more): (Vec<Timer>, bool) =
-            (Vec::new(), self.store.backend().capabilities().timers);
+            (Vec::new(), self.has_timers().await?);
         for _ in 0..MAX_PAGES {
             if has_more && items.len() <= limit {
                 let page: Vec<StoredTimer> = self.store.outbox().list_timers(&query).await?;
@@ -99,8 +99,19 @@ impl Admin {
         Ok(Page { items, next })
     }
 
-    pub(super) fn plan_cancel_timer(&self, plan: &mut Plan, name: &str) -> Result {
-        check_timer(&self.store, name)?;
+    async fn has_timers(&self) -> Result<bool> {
+        Ok(self.store.backend().capabilities().timers || self.store().has_timers().await?)
+    }
+
+    async fn check_timer(&self, name: &str) -> Result {
+        if !self.has_timers().await? {
+            return Err(unsupported(self.store.backend().name()));
+        }
+        check_timer_name(name)
+    }
+
+    pub(super) async fn plan_cancel_timer(&self, plan: &mut Plan, name: &str) -> Result {
+        self.check_timer(name).await?;
         (plan.summary, plan.count) = (format!("The timer {name}"), Some(Count::Exact(1)));
         plan.warnings.push(
             "If the timer is pending, its event is deleted permanently and never published".into(),
@@ -111,6 +122,7 @@ impl Admin {
     /// The audit log entry comes first, so that an interrupted cancel is recorded.
     pub(super) async fn cancel_timer(&self, progress: &mut Progress, name: &str) -> Result {
         if progress.stage == Stage::None {
+            self.check_timer(name).await?;
             progress.stage = Stage::Cancelling;
             return Ok(());
         }
@@ -134,7 +146,7 @@ impl Admin {
             .store
             .begin(&self.store.backend().capabilities().timer_transaction(None))
             .await?;
-        let was_pending: bool = cancel_timer(&self.store, &mut transaction, name, now).await?;
+        let was_pending: bool = self.store.put_timer(&mut transaction, &emptying(name, now)).await? != TimerFound::Nothing;
         transaction.commit().await?;
         Ok(was_pending)
     }

@@ -11,6 +11,7 @@ use tokio::sync::Mutex;
 
 use super::reporter::{Reporter, current_reading};
 use super::supervise;
+use crate::admin::Admin;
 use crate::clock::Timestamp;
 use crate::dispatch::Shared;
 use crate::engine::{DEFAULT_PURGE_BATCH, Engine, RENEWAL_INTERVAL, Retention};
@@ -150,6 +151,7 @@ async fn purge_regularly(engine: Arc<Engine>, first: Duration) {
 }
 
 async fn purge_if_needed(engine: &Engine) -> Result {
+    engine.finish_erasures().await;
     let now = engine.asked_now().await?;
     let retention = engine.agreed_retention(now).await?;
     if !retention.keeps_everything() {
@@ -179,6 +181,7 @@ async fn erase_regularly(engine: Arc<Engine>) {
 
 /// After an error, the next purge erases the events.
 pub(super) async fn erase_finished(engine: &Engine) {
+    engine.finish_own_erasures().await;
     if let Err(error) = engine.erase_finished().await {
         engine.observers.failure(Stage::Purge, &error);
     }
@@ -290,8 +293,25 @@ impl Engine {
         Ok((statistics, statistics.lag(now)))
     }
 
+    /// Erases the events of this bus's handlers that have erased their own keys and have completed since.
+    pub(super) async fn finish_own_erasures(&self) {
+        // The count falls only afterwards, because a shutdown can abort this call and must then repeat it.
+        if let count @ 1.. = self.finished_events.erasers.load(Relaxed) {
+            self.finish_erasures().await;
+            let _ = self.finished_events.erasers.compare_exchange(count, 0, Relaxed, Relaxed);
+        }
+    }
+
+    async fn finish_erasures(&self) {
+        let admin = Admin::new(self.store.clone(), self.clock.clone());
+        if let Err(error) = Box::pin(admin.finish_erasures()).await {
+            self.observers.failure(Stage::Purge, &error);
+        }
+    }
+
     /// Deletes what is past its retention, in small store calls.
     pub(crate) async fn purge_expired(&self) -> Result<Purged> {
+        self.finish_erasures().await;
         let now = self.asked_now().await?;
         self.renew_retention().await;
         self.purge(self.agreed_retention(now).await?, now).await

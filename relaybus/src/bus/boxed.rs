@@ -53,6 +53,7 @@ pub(super) fn run(lifecycle: &Arc<Lifecycle>, until: Until) -> BoxFuture<'_, Res
             }
             attempts += run().await?;
         }
+        lifecycle.engine.finish_own_erasures().await;
         if until == Until::NothingDue
             && lifecycle.running_dispatchers().is_ok()
             && !lifecycle.would_await_itself()

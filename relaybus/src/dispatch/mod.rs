@@ -80,7 +80,7 @@ pub(crate) use in_flight::Running;
 pub(crate) use manual_runs::ManualRuns;
 pub(crate) use process_dispatchers::ProcessDispatchers;
 pub(crate) use shared::Shared;
-pub(crate) use slots::is_in_handler_of;
+pub(crate) use slots::{engine_of_handler, is_in_handler_of};
 
 /// The dispatcher's shutdown phase.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -5,6 +5,8 @@
 //! events, and erases what a crash or an operator has left behind. An event that has had no delivery keeps its payload,
 //! because it waits for the first handler of its type.
 
+use std::collections::HashSet;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Mutex, PoisonError};
 
 use tokio::sync::Notify;
@@ -12,6 +14,7 @@ use tokio::sync::Notify;
 use super::{Engine, Retention};
 use crate::error::Result;
 use crate::event::EventId;
+use crate::panics::lock;
 use crate::store::EraseRequest;
 use crate::subscriptions::announce::TIMEOUT;
 use crate::subscriptions::catch_up::catch_up;
@@ -28,12 +31,20 @@ const CALL: usize = 2_000;
 pub(crate) struct FinishedEvents {
     ids: Mutex<Vec<EventId>>,
     full: Notify,
+    /// The events whose handlers have erased their own keys.
+    watched: Mutex<HashSet<EventId>>,
+    /// How many of those have finished a delivery, so that they must be erased too.
+    pub(crate) erasers: AtomicUsize,
 }
 
 impl FinishedEvents {
-    /// Waits until a whole batch has been collected.
+    /// Waits until a whole batch has been collected, or a watched event has finished.
     pub(crate) async fn full(&self) {
         self.full.notified().await;
+    }
+
+    pub(crate) fn watch(&self, id: &EventId) {
+        lock(&self.watched).insert(id.clone());
     }
 
     fn add(&self, id: &EventId) {
@@ -54,8 +65,14 @@ impl FinishedEvents {
 impl Engine {
     /// Records that a delivery of the event has completed or has been dead-lettered.
     pub(crate) fn delivery_finished(&self, event: &EventId) {
+        let finished: &FinishedEvents = &self.finished_events;
         if self.erases_payloads() {
-            self.finished_events.add(event);
+            finished.add(event);
+        }
+        let mut watched = lock(&finished.watched);
+        if !watched.is_empty() && watched.remove(event) {
+            finished.erasers.fetch_add(1, Ordering::Relaxed);
+            finished.full.notify_one();
         }
     }
 

@@ -31,6 +31,10 @@ pub(crate) fn check(store: &impl EventStore, name: &str) -> Result {
     if !store.parts().backend.capabilities().timers {
         return Err(unsupported(store.parts().backend.name()));
     }
+    check_timer_name(name)
+}
+
+pub(crate) fn check_timer_name(name: &str) -> Result {
     check_name("a timer's name", name, MAX_NAME_BYTES)
 }
 
@@ -145,7 +149,7 @@ pub(crate) async fn cancel_timer<S: EventStore, H: HandleOf<S::Family> + ?Sized>
         != TimerFound::Nothing)
 }
 
-fn emptying(name: &str, now: Timestamp) -> TimerWrite<'_> {
+pub(crate) fn emptying(name: &str, now: Timestamp) -> TimerWrite<'_> {
     TimerWrite {
         by_store_clock: true,
         ..TimerWrite::new(name, None, now)

@@ -183,7 +183,7 @@ pub trait Outbox: Send + Sync {
     /// Returns one page of committed timers, including empty ones. It takes no locks, and reads only the rows that it returns.
     ///
     /// # Errors
-    /// `RELAYBUS_CONFIGURATION` if the store has no timers.
+    /// Any error if the database has no table of timers.
     fn list_timers<'a>(&'a self, query: &'a TimerQuery) -> Answer<'a, Vec<StoredTimer>>;
 
     /// Returns the store's current time, if it has a clock that workers on different machines share. The bus then

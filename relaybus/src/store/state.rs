@@ -31,6 +31,8 @@ pub enum StateKind {
     Position = 10,
     /// The time up to which dead letters have been announced.
     Announced = 11,
+    /// What an erasure of a key has left to do.
+    Erasure = 13,
 }
 
 impl dyn StateStore + '_ {

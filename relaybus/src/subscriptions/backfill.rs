@@ -132,14 +132,14 @@ impl Admin {
     /// Rejects the pause of a handler that was found paused, if a backfill will end that pause or has ended it. The pause
     /// is read last, because the backfill can finish between the two reads.
     pub(crate) async fn require_lasting_pause(&self, action: &Action) -> Result {
-        let Action::Pause(PauseTarget { handler, key: None }) = action else {
+        let Action::Pause(target @ PauseTarget { handler, .. }) = action else {
             return Ok(());
         };
-        match self.backfill_refusal(action, handler).await? {
+        match self.refusal(action).await? {
             Some(refusal) => Err(refusal),
-            None if self.is_paused(handler).await? => Ok(()),
+            None if self.has_lasting_pause(target).await? => Ok(()),
             None => Err(Error::configuration(format!(
-                "cannot pause `{handler}`, because a backfill or an operator has just ended its existing pause: pause it again"
+                "cannot pause `{handler}`, because a backfill, an erasure or an operator has just changed its existing pause: pause it again"
             ))),
         }
     }

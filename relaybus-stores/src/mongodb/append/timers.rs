@@ -36,7 +36,8 @@ impl Publisher {
         session: &mut ClientSession,
         timer: &TimerWrite<'_>,
     ) -> Result<TimerFound> {
-        require_enabled(self.db.options.timers, "mongodb")?;
+        // An admin action can cancel a timer without the option.
+        require_enabled(self.db.options.timers || timer.body.is_none(), "mongodb")?;
         let mut batch = AppendBatch::new(Vec::from_iter(timer.event.cloned()), timer.now);
         batch.by_store_clock = timer.by_store_clock;
         let now: Timestamp = self.admit(&batch).await?;
@@ -144,7 +145,6 @@ impl Publisher {
     }
 
     pub(crate) async fn list_timers(&self, query: &TimerQuery) -> Result<Vec<StoredTimer>> {
-        require_enabled(self.db.options.timers, "mongodb")?;
         let due_by: i64 = query.due_by.as_micros();
         let filter: Document = match &query.after {
             None => doc! { "d": { "$lte": due_by } },

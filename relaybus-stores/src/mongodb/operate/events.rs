@@ -1,10 +1,10 @@
 //! Admin queries for events: by id, by id prefix, or newest first.
 
-use mongodb::bson::{Bson, Document, doc};
+use mongodb::bson::{Bson, Document, RawDocumentBuf, doc};
 use relaybus::Result;
 use relaybus::event::{EventId, OrderingKey};
 use relaybus::store::operate::{
-    EventSearch, KEY_WINDOW, Page, StoredEvent, invalid_cursor, largest_body,
+    EventSearch, KEY_MATCHES, KEY_WINDOW, Page, StoredEvent, invalid_cursor, largest_body,
 };
 
 use super::Operator;
@@ -99,8 +99,8 @@ impl Operator {
             .then(doc! { "$skip": long(KEY_WINDOW - 1) })
             .then(doc! { "$limit": 1 });
         let last = commands.fetch_hinted("age", last).await?.pop();
-        let last: Option<(i64, i64)> =
-            last.and_then(|one| number_at(&one, "at").zip(number_at(&one, "n")));
+        let position = |one: &RawDocumentBuf| number_at(one, "at").zip(number_at(one, "n"));
+        let mut last: Option<(i64, i64)> = last.as_ref().and_then(position);
         let mut conditions = vec![
             filter,
             doc! { "$or": [{ "k": key.as_str() }, { "ko": key.as_str() }] },
@@ -108,11 +108,15 @@ impl Operator {
         conditions.extend(last.map(
             |(at, n)| doc! { "at": { "$gte": at }, "$nor": [{ "at": at, "n": { "$lt": n } }] },
         ));
-        let of_key =
-            newest_first(doc! { "$and": conditions }).then(doc! { "$project": { "_id": 1 } });
-        let found = rows(commands.fetch_hinted("age", of_key).await?)?;
+        let of_key = newest_first(doc! { "$and": conditions })
+            .then(doc! { "$limit": long(KEY_MATCHES) })
+            .then(doc! { "$project": { "at": 1, "n": 1 } });
+        let found: Vec<RawDocumentBuf> = commands.fetch_hinted("age", of_key).await?;
+        if found.len() == KEY_MATCHES {
+            last = found.last().and_then(position);
+        }
         Ok(Page {
-            items: found.into_iter().filter_map(|row| row.event_id).collect(),
+            items: rows(found)?.into_iter().filter_map(|row| row.event_id).collect(),
             next: last.map(|(at, n)| format!("{at}_{n}")),
         })
     }

@@ -243,6 +243,10 @@ impl AdminStore for Operator {
         self.with_query_permit(self.read_ids_of_key(key, after))
     }
 
+    fn has_timers(&self) -> Answer<'_, bool> {
+        Box::pin(async move { Ok(!self.schema.indexes(self.db.connections.timers()).await?.is_empty()) })
+    }
+
     fn lists_newest_first(&self) -> bool {
         true
     }

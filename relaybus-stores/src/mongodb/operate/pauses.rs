@@ -3,8 +3,8 @@
 
 use mongodb::bson::{Document, doc};
 use relaybus::event::OrderingKey;
-use relaybus::store::operate::{Pause, PauseTarget};
-use relaybus::{Result, clock::Timestamp, registry::HandlerId};
+use relaybus::store::operate::{Change, Pause, PauseTarget};
+use relaybus::{Result, clock::Timestamp};
 
 use super::Operator;
 use crate::mongodb::connection::commands::{Commands, Query};
@@ -44,13 +44,17 @@ impl Operator {
         &self,
         commands: &mut Commands<'_>,
         target: &PauseTarget,
-        limited: Option<&HandlerId>,
+        change: &Change,
     ) -> Result<usize> {
-        let statement = doc! { "q": named(target), "limit": 0 };
+        let mut filter: Document = named(target);
+        if let Some(actor) = change.only_pause_of() {
+            filter.insert("actor", actor);
+        }
+        let statement = doc! { "q": filter, "limit": 0 };
         let mut affected = commands
             .write_all("delete", self.db.connections.pauses(), vec![statement])
             .await?;
-        if let Some(handler) = limited {
+        if let Some(handler) = change.ends_rate_limits_of() {
             affected += self.sessions.end_rate_limits(commands, handler).await?;
         }
         Ok(affected.min(1))

@@ -55,7 +55,8 @@ impl Publisher {
         mut handle: PgHandle<'_>,
         timer: &TimerWrite<'_>,
     ) -> Result<TimerFound> {
-        require_enabled(self.db.options.timers, "postgres")?;
+        // An admin action can cancel a timer without the option.
+        require_enabled(self.db.options.timers || timer.body.is_none(), "postgres")?;
         if let Some(event) = timer.event {
             check(&AppendBatch::new(vec![event.clone()], timer.now))?;
         }
@@ -168,7 +169,6 @@ impl Publisher {
     /// Lists the timers that match `query`. The values are written into the SQL as literals, so the query takes one
     /// round trip even through a pooler, and is planned for the table's current size.
     pub(crate) async fn list_timers(&self, query: &TimerQuery) -> Result<Vec<StoredTimer>> {
-        require_enabled(self.db.options.timers, "postgres")?;
         let (after_due, after_name): (String, &str) = match &query.after {
             Some((due_at, name)) => (Time::from(*due_at).to_string(), name),
             None => ("-infinity".to_owned(), ""),

@@ -4,7 +4,7 @@
 use relaybus::Result;
 use relaybus::event::{EventId, OrderingKey};
 use relaybus::store::operate::{
-    COUNTED, EventSearch, KEY_WINDOW, Page, StoredEvent, invalid_cursor, largest_body,
+    COUNTED, EventSearch, KEY_MATCHES, KEY_WINDOW, Page, StoredEvent, invalid_cursor, largest_body,
 };
 use sqlx::Row;
 use sqlx::postgres::PgRow;
@@ -70,7 +70,8 @@ pub(super) async fn ids_of_key(
     let binds = Binds::default()
         .bind("before", upper_bound(after)?)
         .bind("window", rows::bigint(KEY_WINDOW))
-        .bind("key", key.as_str());
+        .bind("key", key.as_str())
+        .bind("limit", rows::bigint(KEY_MATCHES));
     let read = |row: &PgRow| Ok((row.try_get(0)?, row.try_get(1)?, row.try_get(2)?));
     let query = AdminQuery::new("scan the events of a key", &store.db.sql.ids_of_key, binds);
     let found: Vec<(Vec<u8>, bool, bool)> = query.fetch(&store.db.connections, read).await?;
@@ -82,7 +83,7 @@ pub(super) async fn ids_of_key(
             .collect(),
         next: found
             .last()
-            .filter(|(.., is_last)| *is_last)
+            .filter(|(.., is_last)| *is_last || found.len() == KEY_MATCHES)
             .map(|(id, ..)| encode_cursor(id)),
     })
 }

@@ -204,6 +204,10 @@ impl AdminStore for Operator {
         self.answer(events::ids_of_key(self, key, after))
     }
 
+    fn has_timers(&self) -> Answer<'_, bool> {
+        self.answer(self.db.schema.has_table("timers"))
+    }
+
     fn lists_newest_first(&self) -> bool {
         false
     }

@@ -231,7 +231,8 @@ impl<'a> PreparedStep<'a> {
                     connection.rows(&sql.pause, pause_binds(pause)).await?.len()
                 }
                 Change::Resume(target) | Change::EndPause(target) => {
-                    let mut ended = connection.rows(&sql.resume, target_binds(target)).await?;
+                    let binds = target_binds(target).bind("actor", change.only_pause_of());
+                    let mut ended = connection.rows(&sql.resume, binds).await?;
                     if let Some(handler) = change.ends_rate_limits_of().filter(|_| sql.has_queues())
                     {
                         let binds = Binds::default().bind("handler", handler.as_str());

@@ -230,12 +230,13 @@ WHERE (length(e.id) = 16) = r.uuid LIMIT :limit
 {>stored_event} FROM {events} e WHERE e.id < :before ORDER BY e.id DESC LIMIT :limit
 
 -- name: ids_of_key
--- The events with this key among the next `window` events, and the last of that window if it is full.
--- binds: before window key
+-- The events with this key among the next `window` events, and the last of that window if it is full. The rows are
+-- already in the outer order, so the scan stops after `limit` of them.
+-- binds: before window key limit
 SELECT w.id, w.has_key, w.place = :window AS is_last FROM (
   SELECT e.id, e.key = :key IS TRUE AS has_key, row_number() OVER (ORDER BY e.id DESC ROWS UNBOUNDED PRECEDING) AS place
   FROM {events} e WHERE e.id < :before ORDER BY e.id DESC LIMIT :window) w
-WHERE w.has_key OR w.place = :window ORDER BY w.place
+WHERE w.has_key OR w.place = :window ORDER BY w.id DESC LIMIT :limit
 
 -- name: open_sessions
 SELECT s.owner, s.lease_expires_at, s.ahead, s.clock, ARRAY(SELECT h.name FROM {handlers} h WHERE h.id = ANY(s.handlers)) AS handlers

@@ -72,7 +72,8 @@ INSERT INTO {pauses} (handler, key, name, since, actor, reason) VALUES ({>handle
 ON CONFLICT (handler, tenant, key) DO NOTHING RETURNING 1
 
 -- name: resume
-DELETE FROM {pauses} WHERE handler = {>handler_number} AND tenant = 0 AND key = :key AND name IS NOT DISTINCT FROM :name::text RETURNING 1
+DELETE FROM {pauses} WHERE handler = {>handler_number} AND tenant = 0 AND key = :key AND name IS NOT DISTINCT FROM :name::text
+  AND actor = coalesce(:actor::text, actor) RETURNING 1
 
 -- name: lock_session
 SELECT owner, no, in_flight, scan_to FROM {sessions} WHERE owner = :owner OR starts_with(owner, :owner || ' (row ') FOR UPDATE

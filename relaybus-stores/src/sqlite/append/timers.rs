@@ -21,7 +21,8 @@ impl Publisher {
         connection: &mut SqliteConnection,
         timer: &TimerWrite<'_>,
     ) -> Result<TimerFound> {
-        require_enabled(self.db.options.timers, "sqlite")?;
+        // An admin action can cancel a timer without the option.
+        require_enabled(self.db.options.timers || timer.body.is_none(), "sqlite")?;
         AppendBatch::new(Vec::from_iter(timer.event.cloned()), timer.now)
             .refuse_larger(MAX_EVENT_BYTES)?;
         let failed = |error| self.db.connections.error(WRITING, error);
@@ -70,7 +71,6 @@ impl Publisher {
     }
 
     pub(crate) async fn list_timers(&self, query: &TimerQuery) -> Result<Vec<StoredTimer>> {
-        require_enabled(self.db.options.timers, "sqlite")?;
         let (after, name): (i64, &str) = match &query.after {
             Some((due_at, name)) => (due_at.as_micros(), name),
             None => (i64::MIN, ""),

@@ -1,6 +1,6 @@
 //! Admin queries that find events by id, by id prefix, or newest first.
 
-use relaybus::store::operate::{COUNTED, EventSearch, KEY_WINDOW, Page, StoredEvent, largest_body};
+use relaybus::store::operate::{COUNTED, EventSearch, KEY_MATCHES, KEY_WINDOW, Page, StoredEvent, largest_body};
 use relaybus::{Result, event::EventId, event::OrderingKey};
 use sqlx::Row;
 use sqlx::sqlite::SqliteRow;
@@ -105,12 +105,10 @@ pub(super) async fn ids_of_key(
     let binds = Binds::default()
         .with("seq", before)
         .with("window", integer(KEY_WINDOW))
-        .with("key", key.as_str());
-    let read = |row: &SqliteRow| {
-        let id = decode_id(row.try_get(0)?).filter(|_| row.try_get(2).unwrap_or(false));
-        Ok((id, row.try_get::<bool, _>(3)?.then_some(row.try_get(1)?)))
-    };
-    let found: Vec<(Option<String>, Option<i64>)> = store
+        .with("key", key.as_str())
+        .with("limit", integer(KEY_MATCHES));
+    let read = |row: &SqliteRow| Ok((decode_id(row.try_get(0)?), row.try_get(1)?, row.try_get(2)?));
+    let found: Vec<(Option<String>, i64, bool)> = store
         .fetch(&store.db.sql.operate.ids_of_key, binds, read)
         .await?;
     let cursor = |seq: i64| {
@@ -121,10 +119,10 @@ pub(super) async fn ids_of_key(
         .text(NEWEST)
     };
     Ok(Page {
-        next: found.last().and_then(|(_, seq)| seq.map(cursor)),
+        next: found.last().filter(|(.., has_key)| !has_key || found.len() == KEY_MATCHES).map(|(_, seq, _)| cursor(*seq)),
         items: found
             .into_iter()
-            .filter_map(|(id, _)| id)
+            .filter_map(|(id, _, has_key)| id.filter(|_| has_key))
             .map(EventId::stored)
             .collect(),
     })

@@ -203,6 +203,11 @@ impl AdminStore for Operator {
         Box::pin(events::ids_of_key(self, key, after))
     }
 
+    fn has_timers(&self) -> Answer<'_, bool> {
+        let found = self.fetch(&self.db.sql.operate.has_timers, Binds::default(), |_| Ok(()));
+        Box::pin(async move { Ok(!found.await?.is_empty()) })
+    }
+
     fn lists_newest_first(&self) -> bool {
         true
     }

@@ -29,6 +29,8 @@ pub(super) async fn apply(store: &Operator, step: &Step) -> Result<Record> {
                 deletes = store.retention.deletes_of_step(step, request).await?
             }
             Change::HandOver { from, .. } => store.sessions.take_over_ended(from, now).await?,
+            // So does a discard, because no worker may be left to do it.
+            Change::DiscardPending(all) if let Some(first) = all.first() => store.sessions.take_over_ended(first.id.handler(), now).await?,
             _ => {}
         }
     }
@@ -119,7 +121,7 @@ async fn change(
             }
             Change::Pause(pause) => (vec![Call::new(&sql.pause, pause_binds(pause))], 0..1),
             Change::Resume(target) | Change::EndPause(target) => {
-                let resume = Call::new(&sql.resume, target_binds(target));
+                let resume = Call::new(&sql.resume, target_binds(target).with("actor", change.only_pause_of()));
                 let mut ended: u64 = changes(&run(connection, resume).await?, 0);
                 if let Some(handler) = change.ends_rate_limits_of() {
                     ended += store.end_rate_limits(connection, handler).await?;

@@ -210,11 +210,15 @@ WHERE (length(l.id) = 16) = :uuids LIMIT :limit + 0;
 SELECT {>event} FROM {events} e WHERE e.seq < :seq ORDER BY e.seq DESC LIMIT :limit + 0;
 
 -- name: ids_of_key
--- The events with this key among the next `window` events, and the last of that window if it is full.
--- binds: seq window key
-WITH last AS MATERIALIZED (SELECT (SELECT seq FROM {events} WHERE seq < :seq ORDER BY seq DESC LIMIT 1 OFFSET :window - 1) AS seq)
-SELECT e.id, e.seq, e.key IS :key, e.seq IS last.seq FROM last CROSS JOIN {events} e
-WHERE e.seq < :seq AND e.seq >= coalesce(last.seq, 0) AND (e.key = :key OR e.seq = last.seq) ORDER BY e.seq DESC;
+-- The events with this key among the next `window` events, and then the last of that window if it is full. SQLite reads
+-- only as far as it needs for `limit` rows.
+-- binds: seq window key limit
+SELECT id, seq, 1 FROM (SELECT id, seq, key FROM {events} WHERE seq < :seq ORDER BY seq DESC LIMIT :window + 0) WHERE key = :key
+UNION ALL SELECT id, seq, 0 FROM (SELECT id, seq FROM {events} WHERE seq < :seq ORDER BY seq DESC LIMIT 1 OFFSET :window - 1)
+LIMIT :limit + 0;
+
+-- name: has_timers
+SELECT 1 FROM sqlite_schema WHERE name = '{timers}';
 
 -- name: sessions
 SELECT owner, expires_at, (SELECT group_concat(value, char(10)) FROM json_each(handlers)) AS handlers,

@@ -74,7 +74,7 @@ NOT EXISTS (SELECT 1 FROM json_each(handlers) WHERE value = :to)
 INSERT INTO {pauses} (handler, key, since, actor, reason) VALUES (:handler, :key, :since, :actor, :reason) ON CONFLICT DO NOTHING;
 
 -- name: resume
-DELETE FROM {pauses} WHERE handler = :handler AND tenant = '' AND key = :key;
+DELETE FROM {pauses} WHERE handler = :handler AND tenant = '' AND key = :key AND actor = coalesce(:actor, actor);
 
 -- name: end_session
 -- Marks the session named `owner` as ended, with a negative expiry, which is the first step of a takeover. Both forms

@@ -56,7 +56,7 @@ impl State {
                 Change::Deliver(handler, all) => count(all, |id| self.deliver(handler, id, now)),
                 Change::Pause(pause) => self.pause(pause).is_some().into(),
                 Change::Resume(target) | Change::EndPause(target) => {
-                    self.resume(target, change.ends_rate_limits_of()).into()
+                    self.resume(target, change).into()
                 }
                 Change::EndSession(owner) => self.end_session(owner, now).is_some().into(),
                 Change::HandOver { from, to, limit } => {
@@ -145,9 +145,10 @@ impl State {
         Some(())
     }
 
-    fn resume(&mut self, target: &PauseTarget, limited: Option<&HandlerId>) -> bool {
-        let was_limited = limited.is_some_and(|handler| self.rate_limits.end(handler));
-        let was_paused = self.pauses.remove(target).is_some();
+    fn resume(&mut self, target: &PauseTarget, change: &Change) -> bool {
+        let was_limited = change.ends_rate_limits_of().is_some_and(|handler| self.rate_limits.end(handler));
+        let may_end = |pause: &Pause| change.only_pause_of().is_none_or(|actor| pause.actor == actor);
+        let was_paused = self.pauses.get(target).is_some_and(may_end) && self.pauses.remove(target).is_some();
         self.paused = self.pauses.keys().cloned().collect();
         was_limited || was_paused
     }

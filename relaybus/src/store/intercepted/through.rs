@@ -206,6 +206,7 @@ impl<I: Interceptor> AdminStore for Through<I> {
         fn count_dead(range: &'a DeadRange, counting: Counting) -> Count;
         fn count_completed() -> u64;
         fn events(search: EventSearch<'a>, limit: usize) -> Page<StoredEvent>;
+        fn has_timers() -> bool;
         fn ids_of_key(key: &'a OrderingKey, after: Option<&'a str>) -> Page<EventId>;
         fn sessions(now: Timestamp, steady: Timestamp) -> Vec<Session>;
         fn pauses() -> Vec<Pause>;

@@ -38,7 +38,7 @@ pub(crate) use error_id::pattern_of;
 #[doc(hidden)]
 pub use queries::invalid_cursor;
 pub use queries::{
-    DeadGroup, DeadRange, EventSearch, KEY_WINDOW, Listing, Page, Pause, PauseTarget, Queue,
+    DeadGroup, DeadRange, EventSearch, KEY_MATCHES, KEY_WINDOW, Listing, Page, Pause, PauseTarget, Queue,
     Session,
 };
 pub use reports::{Existing, Report, ReportKind};
@@ -204,7 +204,7 @@ pub trait AdminStore: Send + Sync {
     -> Answer<'a, Page<StoredEvent>>;
 
     /// Examines the next [`KEY_WINDOW`] events in the order of [`EventSearch::Newest`], and returns the ids of those that
-    /// have the ordering key `key`, including delayed ones.
+    /// have the ordering key `key`, including delayed ones. It stops after [`KEY_MATCHES`] ids, and the next page continues there.
     ///
     /// The default reads those events, where a database should compare the keys on its server.
     fn ids_of_key<'a>(
@@ -213,16 +213,24 @@ pub trait AdminStore: Send + Sync {
         after: Option<&'a str>,
     ) -> Answer<'a, Page<EventId>> {
         Box::pin(async move {
-            let Page { items, next } = self.events(EventSearch::Newest(after), KEY_WINDOW).await?;
-            let events = items.into_iter().map(|event| event.envelope);
-            let items = events
-                .filter(|event| event.key.as_ref() == Some(key))
-                .map(|event| event.id);
-            Ok(Page {
-                items: items.collect(),
-                next,
-            })
+            let (mut items, mut next, mut read) = (Vec::new(), after.map(str::to_owned), 0);
+            loop {
+                let limit: usize = KEY_MATCHES - items.len();
+                let page = self.events(EventSearch::Newest(next.as_deref()), limit).await?;
+                let events = page.items.into_iter().map(|event| event.envelope);
+                items.extend(events.filter(|event| event.key.as_ref() == Some(key)).map(|event| event.id));
+                (next, read) = (page.next, read + limit);
+                if next.is_none() || items.len() >= KEY_MATCHES || read >= KEY_WINDOW {
+                    return Ok(Page { items, next });
+                }
+            }
         })
+    }
+
+    /// Returns whether the database has the table of timers, even if this store was opened without them. If so, the store
+    /// must be able to list and cancel them. The default returns `false`, and leaves it to the store's capabilities.
+    fn has_timers(&self) -> Answer<'_, bool> {
+        Box::pin(std::future::ready(Ok(false)))
     }
 
     /// Returns whether [`EventSearch::Newest`] lists all events newest first, including those whose id the publisher

@@ -118,6 +118,8 @@ pub fn invalid_cursor(text: &str) -> Error {
 
 /// How many events one call of [`AdminStore::ids_of_key`](super::AdminStore::ids_of_key) examines.
 pub const KEY_WINDOW: usize = 10_000;
+/// After how many matches that call stops early.
+pub const KEY_MATCHES: usize = 100;
 
 /// Which events to read.
 #[derive(Clone, Copy, Debug)]
@@ -174,4 +176,13 @@ pub struct Pause {
     pub actor: String,
     /// The reason that the operator gave.
     pub reason: String,
+}
+
+impl Pause {
+    /// The actor of the pauses with which an erasure stops its key.
+    pub const ERASURE: &str = "an erasure";
+
+    pub(crate) fn is_of_erasure(&self) -> bool {
+        self.actor == Self::ERASURE && self.target.key.is_some()
+    }
 }

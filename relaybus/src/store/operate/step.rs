@@ -29,8 +29,8 @@ pub struct Step {
     /// The text to save in the admin action's audit log entry, as JSON that contains only ASCII characters. It says who
     /// requested the action, what it does, why, and how far it will have progressed after this transaction.
     pub body: String,
-    /// The changes to apply in order, each with the time to use for it. A step has several only if each is a
-    /// [`Change::RunNow`], a [`Change::GiveUp`] or a [`Change::Deliver`]. A step without changes writes only the audit log entry.
+    /// The changes to apply in order, each with the time to use for it. A [`Change::HandOver`] or a
+    /// [`Change::Purge`] is alone in its step. A step without changes writes only the audit log entry.
     pub changes: Vec<(Change, Timestamp)>,
     /// Whether this is the last step of the admin action. If `true`, the store marks the action's audit log entry as
     /// finished, unless the change has work left. For example, a purge that reaches its row limit has work left.
@@ -101,7 +101,8 @@ pub enum Change {
     Pause(Pause),
     /// Removes the pause that has exactly this target. If the target is a whole handler, also ends its rate limits.
     Resume(PauseTarget),
-    /// Removes the pause that has exactly this target, and keeps the handler's rate limits.
+    /// Removes the pause that has exactly this target, and keeps the handler's rate limits. A key's pause is removed
+    /// only if its actor is [`Pause::ERASURE`].
     EndPause(PauseTarget),
     /// Reassigns up to `limit` pending or dead-lettered deliveries from the handler `from` to the handler `to`.
     /// They keep their times, attempts, errors and error fingerprints. The admin action stays unfinished as long as a
@@ -139,6 +140,12 @@ impl Change {
     #[must_use]
     pub fn deliver(id: DeliveryId) -> Self {
         Self::Deliver(id.handler().clone(), vec![id.event_id().clone()])
+    }
+
+    /// Returns the actor that a pause must have for this change to remove it, if that matters.
+    #[must_use]
+    pub fn only_pause_of(&self) -> Option<&'static str> {
+        matches!(self, Self::EndPause(target) if target.key.is_some()).then_some(Pause::ERASURE)
     }
 
     /// Returns the handler whose rate limits this change ends.

@@ -1,0 +1,124 @@
+//! Decides which events, timers and deliveries an erasure covers.
+
+use std::collections::BTreeSet;
+
+use crate::admin::action::Action;
+use crate::admin::handle::Admin;
+use crate::admin::key_scan::KeyPage;
+use crate::clock::Timestamp;
+use crate::dead_lettered::DeadLettered;
+use crate::error::{Error, Result};
+use crate::event::{Event, EventId, EventType, OrderingKey};
+use crate::handler_id::HandlerId;
+use crate::store::operate::bodies::EVENTS_AT_ONCE;
+use crate::store::operate::{Delivery, EventSearch, StoredEvent};
+use crate::store::{DeliveryId, DeliveryStatus, is_erased};
+
+pub(super) struct Scope {
+    pub(super) key: OrderingKey,
+    /// Empty for all types.
+    pub(super) types: Vec<EventType>,
+    pub(super) discard: bool,
+    /// The cutoff.
+    pub(super) until: Timestamp,
+    /// The deliveries with this key that the calling handler is running.
+    pub(super) own: Vec<Delivery>,
+    /// If a handler calls: its own deliveries, and those of other handlers that erase this key.
+    pub(super) erasers: BTreeSet<DeliveryId>,
+    /// If a handler calls: the handlers whose deliveries wait behind a parked dead letter or an eraser.
+    pub(super) blocked: BTreeSet<HandlerId>,
+    /// How many events the current scan has passed.
+    pub(super) scanned: u64,
+}
+
+/// The covered part of a [`KeyPage`].
+pub(super) struct Covered {
+    pub(super) events: Vec<StoredEvent>,
+    /// The unfinished and dead deliveries of `events`, except those of erasers.
+    pub(super) deliveries: Vec<Delivery>,
+    /// Whether a covered event has caused one that was stored after the cutoff.
+    pub(super) has_follow_up: bool,
+    pub(super) scanned: u64,
+    pub(super) next: Option<String>,
+}
+
+impl Admin {
+    pub(super) async fn scope_of(&self, action: &Action) -> Result<Scope> {
+        let Action::EraseKey { key, types, discard } = action.clone() else {
+            return Err(Error::configuration("the action is not an erasure"));
+        };
+        let mut scope = Scope {
+            own: self.own_deliveries(&key).await?,
+            key,
+            types,
+            discard,
+            until: Timestamp::MAX,
+            erasers: BTreeSet::new(),
+            blocked: BTreeSet::new(),
+            scanned: 0,
+        };
+        scope.erasers.extend(scope.own.iter().map(|one| one.id.clone()));
+        Ok(scope)
+    }
+}
+
+impl Scope {
+    pub(super) fn has_type(&self, event_type: &EventType) -> bool {
+        self.types.is_empty() || self.types.contains(event_type)
+    }
+
+    /// Whether this erasure covers all the types of another one.
+    pub(super) fn includes(&self, other: &Action) -> bool {
+        matches!(other, Action::EraseKey { types, .. }
+            if self.types.is_empty() || !types.is_empty() && types.iter().all(|one| self.has_type(one)))
+    }
+
+    /// Whether the delivery may be covered. An announcement is covered with the event whose error it quotes.
+    pub(super) fn may_cover(&self, delivery: &Delivery) -> bool {
+        (self.has_type(&delivery.event_type) || delivery.event_type == DeadLettered::TYPE) && !self.is_eraser(delivery)
+    }
+
+    pub(super) fn is_eraser(&self, delivery: &Delivery) -> bool {
+        delivery.status != DeliveryStatus::Dead && self.erasers.contains(&delivery.id)
+    }
+
+    pub(super) fn is_of_eraser(&self, event: &EventId) -> bool {
+        self.erasers.iter().any(|one| one.event_id() == event)
+    }
+
+    /// Whether the calling handler must let this delivery finish. A delayed one has no key until it is due.
+    pub(super) fn can_finish(&self, delivery: &Delivery) -> bool {
+        !self.own.is_empty()
+            && delivery.status != DeliveryStatus::Dead
+            && match delivery.key {
+                Some(_) => !self.blocked.contains(delivery.id.handler()),
+                None => delivery.due_at <= self.until,
+            }
+    }
+
+    pub(super) async fn page(&self, admin: &Admin, after: Option<&str>) -> Result<Covered> {
+        let KeyPage { mut events, scanned, next } = admin.key_page(&self.key, after).await?;
+        let is_announcement = |event: &StoredEvent| event.envelope.event_type == DeadLettered::TYPE;
+        let needs_cause = |event: &&StoredEvent| event.stored_at > self.until || is_announcement(event) && !self.types.is_empty();
+        let ids = events.iter().filter(needs_cause).filter_map(|event| event.envelope.causation_id.as_deref());
+        let ids: Vec<EventId> = ids.filter_map(|id| EventId::new(id).ok()).collect();
+        let mut causes: Vec<StoredEvent> = Vec::new();
+        if !ids.is_empty() {
+            causes = admin.store().events(EventSearch::Ids(&ids), EVENTS_AT_ONCE).await?.items;
+        }
+        let cause = |event: &StoredEvent| {
+            let id: &str = event.envelope.causation_id.as_deref()?;
+            causes.iter().find(|cause| cause.envelope.id.as_str() == id)
+        };
+        let has_type = |event: &StoredEvent| self.has_type(&event.envelope.event_type);
+        events.retain(|event| has_type(event) || is_announcement(event) && cause(event).is_none_or(has_type));
+        let is_covered = |cause: &StoredEvent| {
+            cause.stored_at <= self.until && cause.envelope.key.as_ref() == Some(&self.key) && has_type(cause)
+        };
+        let later: Vec<StoredEvent> = events.extract_if(.., |event| event.stored_at > self.until).collect();
+        let has_follow_up: bool = later.iter().any(|event| !is_erased(&event.envelope) && cause(event).is_some_and(is_covered));
+        let mut deliveries: Vec<Delivery> = admin.deliveries_of(&events).await?;
+        deliveries.retain(|one| !self.is_eraser(one));
+        Ok(Covered { events, deliveries, has_follow_up, scanned, next })
+    }
+}
