@@ -8,7 +8,7 @@ use relaybus::admin::{Action, ActionRecord, Actor, Admin, Count, PauseTarget};
 use relaybus::clock::{Clock, SystemClock};
 
 use super::arguments::{
-    ActionCommand, ActionsCommand, Begun, Consent, DeadAction, Target, TimersCommand,
+    ActionCommand, ActionsCommand, Begun, Consent, DeadAction, Erase, Target, TimersCommand,
 };
 use super::output::Output;
 use super::progress::with_progress;
@@ -90,13 +90,18 @@ pub(super) async fn run(
             };
             (action, deed.consent, deed.reason)
         }
-        ActionCommand::Erase(deed) => (Action::erase_key(deed.on.key), deed.consent, deed.reason),
+        ActionCommand::Erase(deed) => (erasure(deed.on), deed.consent, deed.reason),
         ActionCommand::Purge(deed) => {
             let (completed, dead) = (deed.on.completed, deed.on.dead);
             (Action::Purge { completed, dead }, deed.consent, deed.reason)
         }
     };
     act(admin, action, &consent, &reason, out).await
+}
+
+fn erasure(Erase { of, types, discard }: Erase) -> Action {
+    let action: Action = Action::erase_key(of.key).of_types(types);
+    if discard { action.discard_work() } else { action }
 }
 
 pub(super) async fn on_dead(
@@ -157,6 +162,10 @@ async fn act(
     let plan = admin.plan(action).await?;
     let mut text = views::plan(&plan);
     if plan.count.is_some_and(Count::is_zero) {
+        if let Action::EraseKey { .. } = plan.action && !consent.dry_run {
+            out.show(&plan, text)?;
+            return Err("the key was not erased, because it has unfinished work: to delete that too, pass `--discard`".into());
+        }
         text.line("Nothing to do.");
         return out.show(&plan, text).map(|()| Outcome::Found);
     }
@@ -196,6 +205,9 @@ pub(super) async fn on_begun(
     let begun = admin.action(*number).await?;
     let mut text = Text::of(format!("{}, by {}", begun.action.command(), begun.actor));
     text.append(views::outcome(&begun));
+    if begun.left_to_delete > 0 {
+        text.line(format!("Left to delete permanently: {}", begun.left_to_delete));
+    }
     if consent.dry_run || begun.is_finished {
         out.show(&begun, text)?;
     } else {

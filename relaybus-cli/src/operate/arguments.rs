@@ -334,8 +334,8 @@ pub(crate) enum ActionCommand {
     Purge(Deed<Ages>),
     /// Remove a recorded retention setting that no service needs any more.
     ClearRetention(Deed<RetentionSetting>),
-    /// Erase the payloads, headers and errors of one ordering key, and delete its pending work, permanently.
-    Erase(Deed<Key>),
+    /// Erase the payloads, headers and errors of one ordering key permanently.
+    Erase(Deed<Erase>),
 }
 
 #[derive(Args)]
@@ -388,6 +388,19 @@ pub(crate) struct Unsubscribe {
     #[arg(long = "type", value_parser = |text: &str| EventType::new(text.trim()))]
     pub(super) event_type: Option<EventType>,
     /// Also delete the pending deliveries and dead letters of these subscriptions permanently.
+    #[arg(long)]
+    pub(super) discard: bool,
+}
+
+#[derive(Args)]
+pub(crate) struct Erase {
+    #[command(flatten)]
+    pub(super) of: Key,
+    /// Erase only the events and timers of this type. Repeat it for several types.
+    #[arg(long = "type", value_name = "TYPE", value_parser = |text: &str| EventType::new(text.trim()))]
+    pub(super) types: Vec<EventType>,
+    /// Also delete the key's unfinished deliveries, dead letters and timers. Without this, the erasure changes nothing
+    /// if there are any.
     #[arg(long)]
     pub(super) discard: bool,
 }

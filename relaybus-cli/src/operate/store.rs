@@ -4,17 +4,11 @@ use std::sync::Arc;
 
 use relaybus::admin::words::printable;
 use relaybus::admin::{Admin, Level};
-use relaybus::clock::Timestamp;
 use relaybus::observe::ErrorInfo;
-use relaybus::store::timers::{StoredTimer, TimerFound, TimerQuery, TimerWrite};
-use relaybus::store::{
-    AnyFamily, AnyStore, AppendBatch, Appended, Backend, Capabilities, Completed, EventStore,
-    Interceptor, Outbox, Parts, Settled, TransactionOptions,
-};
-use relaybus::{AnyTransaction, Error, Result};
+use relaybus::store::{AnyStore, EventStore};
+use relaybus::{Error, Result};
 use relaybus_stores::SqliteStore;
 use relaybus_stores::sqlite::SqliteStoreBuilder;
-use tokio::sync::OnceCell;
 
 use super::arguments::Options;
 use super::output::Output;
@@ -31,7 +25,7 @@ enum Place {
 
 /// Opens an existing store, and fails if its tables are missing.
 pub(super) async fn admin(options: &Options) -> Result<Admin> {
-    verified(open_with_detection(options).await?, options).await
+    verified(open(options).await?, options).await
 }
 
 pub(super) async fn verified(store: AnyStore, options: &Options) -> Result<Admin> {
@@ -57,111 +51,7 @@ fn is_missing(message: &str) -> bool {
 }
 
 pub(super) async fn unverified(options: &Options) -> Result<Admin> {
-    let detection = Arc::new(Detection {
-        store: open(options).await?,
-        options: options.clone(),
-        detected: OnceCell::new(),
-    });
-    let parts = detection.store.parts().intercepted(Arc::clone(&detection));
-    let store = LazyTimers { detection, parts };
-    Ok(admin_over(AnyStore::new(Arc::new(store)), options))
-}
-
-/// A store wrapper that checks for the timers table on first use, because the database may be unavailable when the
-/// dashboard starts.
-struct LazyTimers {
-    detection: Arc<Detection>,
-    parts: Parts,
-}
-
-struct Detection {
-    store: AnyStore,
-    options: Options,
-    detected: OnceCell<AnyStore>,
-}
-
-impl Detection {
-    async fn detected(&self) -> Result<&AnyStore> {
-        let detect = || async {
-            self.store.parts().backend.verify().await?;
-            open_with_detection(&self.options).await
-        };
-        self.detected.get_or_try_init(detect).await
-    }
-}
-
-impl Interceptor for Detection {
-    fn capabilities(&self, inner: &dyn Backend) -> Capabilities {
-        let mut capabilities = inner.capabilities();
-        capabilities.timers = self
-            .detected
-            .get()
-            .is_none_or(|store| store.parts().backend.capabilities().timers);
-        capabilities
-    }
-
-    async fn list_timers(&self, _: &dyn Outbox, query: &TimerQuery) -> Result<Vec<StoredTimer>> {
-        match self.detected().await? {
-            store if store.parts().backend.capabilities().timers => {
-                store.parts().outbox.list_timers(query).await
-            }
-            _ => Ok(Vec::new()),
-        }
-    }
-
-    /// Returns the server's time, and also detects the store's optional tables, such as the timers table. Detection
-    /// happens here because every dashboard page calls this method first.
-    async fn server_time(&self, inner: &dyn Outbox) -> Result<Option<Timestamp>> {
-        let time = inner.server_time().await?;
-        drop(self.detected().await);
-        Ok(time)
-    }
-}
-
-impl EventStore for LazyTimers {
-    type Family = AnyFamily;
-    type Transaction = AnyTransaction;
-
-    fn parts(&self) -> &Parts {
-        &self.parts
-    }
-
-    /// Uses the store with timer support, because `Admin` needs a transaction only to cancel a timer.
-    async fn begin(&self, options: &TransactionOptions) -> Result<AnyTransaction> {
-        self.detection.detected().await?.begin(options).await
-    }
-
-    async fn append<'c>(
-        &'c self,
-        handle: &'c mut AnyTransaction,
-        batch: &AppendBatch,
-    ) -> Result<Appended> {
-        self.detection.store.append(handle, batch).await
-    }
-
-    async fn put_timer<'c>(
-        &'c self,
-        transaction: &'c mut AnyTransaction,
-        timer: &'c TimerWrite<'c>,
-    ) -> Result<TimerFound> {
-        self.detection
-            .detected()
-            .await?
-            .put_timer(transaction, timer)
-            .await
-    }
-
-    async fn complete_in(
-        &self,
-        transaction: &mut Self::Transaction,
-        completed: &Completed,
-        now: Timestamp,
-    ) -> Result<Settled> {
-        self.detection
-            .store
-            .complete_in(transaction, completed, now)
-            .await
-    }
+    Ok(admin_over(open(options).await?, options))
 }
 
 fn admin_over(store: AnyStore, options: &Options) -> Admin {
@@ -258,36 +148,7 @@ pub(super) fn schema(options: &Options) -> Result<String> {
     }
 }
 
-/// Like [`open`], but enables timers if the store has their table or collection.
-pub(super) async fn open_with_detection(options: &Options) -> Result<AnyStore> {
-    let store: AnyStore = match place(options)? {
-        Place::Sqlite(builder) => match builder.timers(true).build().await {
-            Ok(store) => AnyStore::new(Arc::new(store)),
-            Err(_) => return open(options).await,
-        },
-        #[cfg(feature = "postgres")]
-        Place::Postgres(builder) => AnyStore::new(Arc::new(builder.timers(true).build()?)),
-        #[cfg(feature = "mongodb")]
-        Place::MongoDb(builder, address) => {
-            AnyStore::new(Arc::new(builder.timers(true).connect(address).await?))
-        }
-    };
-    match store.parts().backend.verify().await {
-        Ok(()) => Ok(store),
-        Err(
-            error @ Error::Store {
-                retryable: true, ..
-            },
-        ) => Err(error),
-        // The table is missing, or this user may not read it.
-        Err(_) => {
-            store.parts().backend.close().await?;
-            open(options).await
-        }
-    }
-}
-
-async fn open(options: &Options) -> Result<AnyStore> {
+pub(super) async fn open(options: &Options) -> Result<AnyStore> {
     Ok(match place(options)? {
         Place::Sqlite(builder) => AnyStore::new(Arc::new(builder.build().await?)),
         #[cfg(feature = "postgres")]

@@ -22,11 +22,11 @@ pub(super) async fn list(
     limit: usize,
     out: &Output,
 ) -> Result<(), Failure> {
-    let opened = store::open_with_detection(options).await?;
+    let opened = store::open(options).await?;
     let admin: Admin = store::verified(opened.clone(), options).await?;
     let (page, now): (Page<Timer>, Timestamp) =
         (admin.timers(after, limit).await?, admin.now().await?);
-    if !opened.parts().backend.capabilities().timers {
+    if !opened.parts().admin.has_timers().await? {
         return out.show(&page, Text::of(in_prose(NOT_SET_UP)));
     }
     let columns = ["NAME", "DUE (UTC)", "EVENT TYPE", "KEY"].map(Column::Name);

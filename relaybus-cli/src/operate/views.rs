@@ -133,9 +133,12 @@ pub(super) fn status(overview: &Overview, width: usize) -> Text {
             "does not apply"
         };
         text.line(format!(
-            "  {} {effect}, renewed by {} {age} ago",
+            "  {} {effect}, recorded by {} {age} ago",
             record.setting, record.service
         ));
+        for service in &record.lacking {
+            text.line(format!("    {service} runs without it, and keeps more"));
+        }
     }
     text.line("").line(totals(overview));
     let troubled = overview
@@ -314,18 +317,30 @@ pub(super) fn delivery(found: &Explanation) -> Text {
             .find(|other| other.id.handler() == handler);
         let status = match other {
             Some(other) => tables::status(other),
-            None if found.possibly_removed.contains(handler) => {
-                "done, or removed by an admin action"
-            }
-            None => "done",
+            None => status_word(event.status_of(handler, &[])),
         };
         text.line(format!("  also for     {handler}: {status}"));
     }
     text.heading("PAYLOAD");
+    if event.is_erased {
+        text.line("  The payload and the headers have been erased.");
+        return text;
+    }
     for line in event.payload.iter().flat_map(|payload| payload.lines()) {
         text.line(format!("  {line}"));
     }
     text
+}
+
+/// `None` stands for a delivery that was removed unhandled.
+pub(super) fn status_word(status: Option<DeliveryStatus>) -> &'static str {
+    match status {
+        Some(DeliveryStatus::Pending) => "pending",
+        Some(DeliveryStatus::Processing) => "processing",
+        Some(DeliveryStatus::Completed) => "done",
+        Some(DeliveryStatus::Dead) => "dead",
+        None => "removed",
+    }
 }
 
 pub(super) fn matches(found: &Found, tables: Tables) -> Text {
@@ -345,18 +360,12 @@ pub(super) fn matches(found: &Found, tables: Tables) -> Text {
             or_dash(event.key.as_ref()),
         );
         text.line(format!(
-            "{at}  {}  {}  key {key}",
-            event.id, event.event_type
+            "{at}  {}  {}  key {key}{}",
+            event.id, event.event_type, if event.is_erased { "  erased" } else { "" }
         ));
         for handler in &event.handlers {
             let id = DeliveryId::new(handler.clone(), event.id.clone());
-            let status: &str = match found.statuses.get(&id) {
-                Some(DeliveryStatus::Pending) => "pending",
-                Some(DeliveryStatus::Processing) => "processing",
-                Some(DeliveryStatus::Completed) => "done",
-                Some(DeliveryStatus::Dead) => "dead",
-                None => "done or removed",
-            };
+            let status: &str = status_word(found.statuses.get(&id).copied());
             let show: String = format!("    relaybus show {}", shell_word(&id.to_string()));
             text.line(format!("  {handler}: {status}"));
             text.toned(Tone::Command, show);
@@ -367,6 +376,9 @@ pub(super) fn matches(found: &Found, tables: Tables) -> Text {
 
 pub(super) fn end_of_search(found: &Found, wanted: &str, tables: Tables) -> Text {
     let mut text = Text::default();
+    if found.events.iter().any(|event| event.key.as_ref().is_some_and(|key| key.as_str() == wanted)) {
+        text.toned(Tone::Command, format!("relaybus timeline -- {}", shell_word(wanted)));
+    }
     if found.events.is_empty() && found.deliveries.is_empty() {
         text.line(if found.next.is_some() {
             "No event was found so far."

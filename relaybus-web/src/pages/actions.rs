@@ -52,7 +52,7 @@ pub(super) async fn plan(request: &AuthorizedRequest) -> Result<Page> {
                 p.quote { (plan.action.command().replacen("dead discard", "dead save", 1)) " --unhidden > dead.jsonl" }
             }
             @if plan.count.is_some_and(Count::is_zero) {
-                p { "There is nothing to do." }
+                @if !matches!(plan.action, Action::EraseKey { .. }) { p { "There is nothing to do." } }
             } @else {
                 @if !plan.notes.is_empty() { ul.promise { @for note in &plan.notes { li { (icons::CHECK) (short(note, MAX_LINE_CHARS)) } } } }
                 input type="hidden" name="plan" value=(packed(&plan));
@@ -125,6 +125,7 @@ async fn go_on(request: &AuthorizedRequest, number: u64) -> Result<Page> {
         form.card.body.confirm method="post" action=(request.to("/act")) {
             p.quote { (record.action.command()) }
             p { "Started by " (record.actor) ". " (record.outcome) "." }
+            @if record.left_to_delete > 0 { p.warning { "Left to delete permanently: " (record.left_to_delete) "." } }
             @if !record.is_finished {
                 (typed(record.number_to_type()))
                 div.row {

@@ -105,6 +105,9 @@ pub(super) fn narrow(request: &AuthorizedRequest, mut action: Action) -> Result<
             _ => {}
         }
     }
+    if let Action::EraseKey { types, .. } = &mut action {
+        types.extend(request.text("type").map(|name| relaybus::event::EventType::new(name.trim())).transpose()?);
+    }
     let first: Option<u64> = request.text("first").map(input::count).transpose()?;
     let spread = request.duration("spread")?;
     // An ignored limit would widen the action.

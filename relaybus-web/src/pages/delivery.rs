@@ -38,7 +38,13 @@ pub(super) async fn page(request: &AuthorizedRequest) -> Result<Page> {
         div.two {
             div.stack {
                 (why(request, found))
-                div.last { (card("Payload", raw, event.payload.as_deref().map_or_else(unread, payload))) }
+                div.last {
+                    @if event.is_erased {
+                        (card("Payload", html! {}, html! { p.body.soft { "The payload and the headers have been erased." } }))
+                    } @else {
+                        (card("Payload", raw, event.payload.as_deref().map_or_else(unread, payload)))
+                    }
+                }
             }
             div.stack {
                 (card("History", html! {}, story(found, event)))
@@ -63,7 +69,7 @@ pub(super) async fn page(request: &AuthorizedRequest) -> Result<Page> {
 
 fn why(request: &AuthorizedRequest, found: &Explanation) -> Markup {
     let is_calm = match &found.why {
-        Why::Done { actions } => actions.is_empty(),
+        Why::Done => true,
         Why::Running {
             lease_until, since, ..
         } => *lease_until > found.read_at && since.is_none(),
@@ -145,7 +151,7 @@ fn others(request: &AuthorizedRequest, found: &Explanation, event: &EventView) -
             let id = DeliveryId::new(handler.clone(), event.id.clone());
             [
                 html! { a.name href=(request.to_delivery(&id)) { (handler) } },
-                if found.possibly_removed.contains(handler) {
+                if event.status_of(handler, &found.others).is_none() {
                     status_state(None)
                 } else {
                     delivery_state(found.others.iter().find(|other| other.id == id))

@@ -13,7 +13,7 @@ use crate::store::operate::{Delivery, EventSearch, KEY_MATCHES, KEY_WINDOW, Page
 pub(super) struct KeyPage {
     /// The events, without large bodies.
     pub(super) events: Vec<StoredEvent>,
-    /// At least this many stored events were examined for this page.
+    /// About how many stored events were examined for this page.
     pub(super) scanned: u64,
     pub(super) next: Option<String>,
 }

@@ -9,11 +9,13 @@ use super::deliveries::EventView;
 use super::handle::Admin;
 use super::records::{ActionRecord, Progress};
 use super::timers::Timer;
+use super::words::{counted, time};
+use crate::clock::Timestamp;
 use crate::error::Result;
 use crate::event::OrderingKey;
 use crate::handler_id::HandlerId;
 use crate::store::operate::bodies::{EVENTS_AT_ONCE, with_body};
-use crate::store::operate::{Delivery, StoredEvent};
+use crate::store::operate::{Count, Delivery, StoredEvent};
 use crate::store::{DEFAULT_PAGE, DeliveryStatus, is_erased};
 
 /// How long one call spends scanning.
@@ -35,7 +37,7 @@ pub struct Timeline {
     pub events: Vec<TimelineEvent>,
     /// On the first page, an erasure of the key that has not finished. [`Admin::continue_action`] finishes it.
     pub erasure: Option<ActionRecord>,
-    /// At least how many stored events this call has scanned.
+    /// About how many stored events this call has scanned.
     pub scanned: u64,
     /// The cursor for the next page, or `None` on the last page.
     pub next: Option<String>,
@@ -54,20 +56,33 @@ pub struct TimelineEvent {
     pub deliveries: Vec<Delivery>,
 }
 
+impl Timeline {
+    /// Not public API. The line that stands for the folded events.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn erased_events(&self, now: Timestamp) -> Option<String> {
+        let folded = self.events.iter().filter(|one| one.is_folded());
+        let times = folded.clone().map(|one| one.event.stored_at);
+        let (first, last) = (time(times.clone().min()?, now), time(times.clone().max()?, now));
+        let events: String = counted(Count::Exact(times.count() as u64), "erased event", "erased events");
+        let removed = folded.flat_map(TimelineEvent::statuses).filter(|(_, status)| status.is_none());
+        let removed: String = counted(Count::Exact(removed.count() as u64), "delivery", "deliveries");
+        Some(format!("{events}, stored from {first} to {last}, with {removed} removed unhandled"))
+    }
+}
+
 impl TimelineEvent {
-    /// Returns each of the event's handlers with the status of its delivery. A delivery that was discarded or
-    /// erased counts as completed.
-    pub fn statuses(&self) -> impl Iterator<Item = (&HandlerId, DeliveryStatus)> {
-        self.event.handlers.iter().map(|handler| {
-            let own = self
-                .deliveries
-                .iter()
-                .find(|one| one.id.handler() == handler);
-            (
-                handler,
-                own.map_or(DeliveryStatus::Completed, |one| one.status),
-            )
-        })
+    /// Not public API. Whether the event is erased and has no delivery left, so that views do not list it.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn is_folded(&self) -> bool {
+        self.is_erased && self.deliveries.is_empty()
+    }
+
+    /// Returns each of the event's handlers with the status of its delivery, or `None` if that was removed unhandled.
+    pub fn statuses(&self) -> impl Iterator<Item = (&HandlerId, Option<DeliveryStatus>)> {
+        let status = |handler| (handler, self.event.status_of(handler, &self.deliveries));
+        self.event.handlers.iter().map(status)
     }
 }
 
@@ -146,6 +161,8 @@ impl Admin {
                 deliveries,
             });
         }
+        let views = shown.iter_mut().map(|one| &mut one.event);
+        self.refresh_removals(views.collect()).await?;
         Ok(shown)
     }
 }

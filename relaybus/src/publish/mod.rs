@@ -16,4 +16,4 @@ mod timer;
 pub use batch::EventBatch;
 pub(crate) use draft::Draft;
 pub use request::{Publish, PublishAll, PublishReceipt};
-pub(crate) use timer::{cancel_timer, check as check_timer};
+pub(crate) use timer::{cancel_timer, check_timer_name, emptying};

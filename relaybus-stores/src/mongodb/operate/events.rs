@@ -79,12 +79,14 @@ impl Operator {
         key: &OrderingKey,
         after: Option<&str>,
     ) -> Result<Page<EventId>> {
+        // A cursor within a window also holds the window's end, so that the end is searched once.
+        let (start, end) = after.and_then(|text| text.split_once('.')).map_or((after, None), |(start, end)| (Some(start), Some(end)));
+        let parse = |text: &str| {
+            let parsed = text.split_once('_').and_then(|(at, n)| at.parse::<i64>().ok().zip(n.parse::<i64>().ok()));
+            parsed.ok_or_else(|| invalid_cursor(text))
+        };
         let mut filter = doc! { "at": { "$gte": i64::MIN } };
-        if let Some(text) = after {
-            let parsed = text
-                .split_once('_')
-                .and_then(|(at, n)| at.parse::<i64>().ok().zip(n.parse::<i64>().ok()));
-            let (at, n) = parsed.ok_or_else(|| invalid_cursor(text))?;
+        if let Some((at, n)) = start.map(parse).transpose()? {
             filter = doc! { "at": { "$lte": at }, "$nor": [{ "at": at, "n": { "$gte": n } }] };
         }
         let newest_first = |filter: Document| {
@@ -98,9 +100,12 @@ impl Operator {
             .then(doc! { "$project": { "_id": 0, "at": 1, "n": 1 } })
             .then(doc! { "$skip": long(KEY_WINDOW - 1) })
             .then(doc! { "$limit": 1 });
-        let last = commands.fetch_hinted("age", last).await?.pop();
         let position = |one: &RawDocumentBuf| number_at(one, "at").zip(number_at(one, "n"));
-        let mut last: Option<(i64, i64)> = last.as_ref().and_then(position);
+        let last: Option<(i64, i64)> = match end {
+            Some("") => None,
+            Some(text) => Some(parse(text)?),
+            None => commands.fetch_hinted("age", last).await?.last().and_then(position),
+        };
         let mut conditions = vec![
             filter,
             doc! { "$or": [{ "k": key.as_str() }, { "ko": key.as_str() }] },
@@ -112,12 +117,13 @@ impl Operator {
             .then(doc! { "$limit": long(KEY_MATCHES) })
             .then(doc! { "$project": { "at": 1, "n": 1 } });
         let found: Vec<RawDocumentBuf> = commands.fetch_hinted("age", of_key).await?;
-        if found.len() == KEY_MATCHES {
-            last = found.last().and_then(position);
+        let mut next: Option<String> = last.map(|(at, n)| format!("{at}_{n}"));
+        if let Some((at, n)) = found.get(KEY_MATCHES - 1).and_then(position) {
+            next = Some(format!("{at}_{n}.{}", next.unwrap_or_default()));
         }
         Ok(Page {
             items: rows(found)?.into_iter().filter_map(|row| row.event_id).collect(),
-            next: last.map(|(at, n)| format!("{at}_{n}")),
+            next,
         })
     }
 }
@@ -150,5 +156,7 @@ pub(super) fn stored_event(row: &mut Row) -> Option<StoredEvent> {
         envelope: row.take_event()?,
         stored_at: row.stored_at?,
         handlers: std::mem::take(&mut row.handlers),
+        removed: std::mem::take(&mut row.removed),
+        handed_over: std::mem::take(&mut row.handed_over),
     })
 }

@@ -67,6 +67,7 @@ use super::options::DEFAULT_TABLE_PREFIX;
 use super::retention::Retention;
 use super::transaction::Transactions;
 use crate::sqlite::connection::pool;
+use crate::sqlite::encoding::args::Binds;
 
 /// Runs admin queries and actions, and changes subscriptions.
 #[derive(Debug)]

@@ -26,6 +26,10 @@ impl AdminStore for Mutant {
         self.inner.parts().admin.lists_newest_first()
     }
 
+    fn ids_of_key<'a>(&'a self, key: &'a OrderingKey, after: Option<&'a str>) -> Answer<'a, Page<EventId>> {
+        self.inner.parts().admin.ids_of_key(key, after)
+    }
+
     fn count_completed(&self) -> Answer<'_, u64> {
         if self.is(Fault::HasNoHistory) {
             return Box::pin(async { Ok(0) });

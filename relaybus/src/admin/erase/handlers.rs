@@ -69,18 +69,16 @@ impl Admin {
         Ok(false)
     }
 
-    /// Arranges that the caller's events are erased after it completes, and returns whether there are any.
-    pub(super) async fn leave_own_events(&self, scope: &Scope) -> Result<bool> {
-        let mut has_any: bool = false;
+    /// Arranges that the caller's events are erased after it completes.
+    pub(super) async fn leave_own_events(&self, scope: &Scope) -> Result {
         for own in &scope.own {
             if scope.has_type(&own.event_type) {
                 self.mark(&scope.key, Marker::Erased { delivery: own.id.clone() }).await?;
-                has_any = true;
             }
             if let Some(engine) = engine_of_handler() {
                 engine.finished_events.watch(own.id.event_id());
             }
         }
-        Ok(has_any)
+        Ok(())
     }
 }

@@ -125,11 +125,10 @@ struct Run<'a> {
 
 impl Admin {
     /// Runs an erasure until it is finished. `record` is `None` for a new one.
-    pub(super) async fn erase(&self, mut progress: Progress, record: Option<Record>) -> Result<ActionRecord> {
+    pub(super) async fn erase(&self, progress: Progress, record: Option<Record>) -> Result<ActionRecord> {
         let mut scope: Scope = self.scope_of(&progress.action).await?;
         self.yield_to_other_handlers(&mut scope).await?;
         let (confirmed, continued_by) = (progress.deletes, progress.continued_by.clone());
-        progress.stage = Stage::Erasing;
         let mut run = Run {
             admin: self,
             scope,
@@ -143,7 +142,7 @@ impl Admin {
             run.rounds().await
         }
         .await;
-        let Run { progress, record, .. } = run;
+        let Run { scope, progress, record, .. } = run;
         if !record.is_finished {
             result?;
         }
@@ -151,7 +150,7 @@ impl Admin {
         match &progress.stopped {
             // A caller must not take an abandoned erasure for a complete one.
             Some(why) => Err(Error::configuration(format!("the key was not erased, because {why}"))),
-            None => Ok(progress.shown(&record)),
+            None => self.leave_own_events(&scope).await.map(|()| progress.shown(&record)),
         }
     }
 }
@@ -293,8 +292,7 @@ impl Run<'_> {
             if page.has_follow_up || !page.deliveries.is_empty() {
                 return Ok(false);
             }
-            let ids = page.events.into_iter().map(|event| event.envelope.id);
-            let ids: Vec<EventId> = ids.filter(|id| !self.scope.is_of_eraser(id)).collect();
+            let ids: Vec<EventId> = page.events.into_iter().map(|event| event.envelope.id).collect();
             let (erased, is_complete) = admin.erase_finished(&ids).await?;
             if erased > 0 {
                 self.save(Vec::new(), |_, erasure| erasure.events += erased).await?;
@@ -308,7 +306,7 @@ impl Run<'_> {
 
     async fn finish(&mut self) -> Result {
         let admin: &Admin = self.admin;
-        let leaves_own_event: bool = admin.leave_own_events(&self.scope).await?;
+        let leaves_own_event: bool = self.scope.own.iter().any(|own| self.scope.has_type(&own.event_type));
         for earlier in admin.unfinished_erasures(&self.scope.key).await? {
             let mut progress: Progress = Progress::of(&earlier)?;
             if earlier.number < self.record.number && progress.at <= self.scope.until && self.scope.includes(&progress.action) {

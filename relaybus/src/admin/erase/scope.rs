@@ -33,8 +33,9 @@ pub(super) struct Scope {
 
 /// The covered part of a [`KeyPage`].
 pub(super) struct Covered {
+    /// Without the events that erasers still need.
     pub(super) events: Vec<StoredEvent>,
-    /// The unfinished and dead deliveries of `events`, except those of erasers.
+    /// The unfinished and dead deliveries, except the erasers.
     pub(super) deliveries: Vec<Delivery>,
     /// Whether a covered event has caused one that was stored after the cutoff.
     pub(super) has_follow_up: bool,
@@ -82,10 +83,6 @@ impl Scope {
         delivery.status != DeliveryStatus::Dead && self.erasers.contains(&delivery.id)
     }
 
-    pub(super) fn is_of_eraser(&self, event: &EventId) -> bool {
-        self.erasers.iter().any(|one| one.event_id() == event)
-    }
-
     /// Whether the calling handler must let this delivery finish. A delayed one has no key until it is due.
     pub(super) fn can_finish(&self, delivery: &Delivery) -> bool {
         !self.own.is_empty()
@@ -118,7 +115,9 @@ impl Scope {
         let later: Vec<StoredEvent> = events.extract_if(.., |event| event.stored_at > self.until).collect();
         let has_follow_up: bool = later.iter().any(|event| !is_erased(&event.envelope) && cause(event).is_some_and(is_covered));
         let mut deliveries: Vec<Delivery> = admin.deliveries_of(&events).await?;
-        deliveries.retain(|one| !self.is_eraser(one));
+        for eraser in deliveries.extract_if(.., |one| self.is_eraser(one)) {
+            events.retain(|event| event.envelope.id != *eraser.id.event_id());
+        }
         Ok(Covered { events, deliveries, has_follow_up, scanned, next })
     }
 }

@@ -3,12 +3,13 @@
 use crate::clock::Timestamp;
 use crate::error::Result;
 use crate::error_info::ErrorInfo;
+use crate::event::{EventId, OrderingKey};
 use crate::handler_id::HandlerId;
 use crate::memory::admin::public_status;
 use crate::memory::state::{self, EventRow, Place, State, Status};
 use crate::store::DeliveryId;
 use crate::store::operate::{
-    DeadRange, Delivery, ErrorId, EventSearch, Listing, Page, StoredEvent, invalid_cursor,
+    DeadRange, Delivery, ErrorId, EventSearch, KEY_MATCHES, Listing, Page, StoredEvent, invalid_cursor,
 };
 
 /// What a list is sorted by.
@@ -45,6 +46,11 @@ impl State {
         let parked = all.filter(|(_, _, delivery)| delivery.status.is_parked());
         let ranked = parked.map(|(place, ..)| ([0, 0, place.position], place));
         page_of(ranked, after, limit, |place| self.show(place))
+    }
+
+    pub(super) fn ids_of_key(&self, key: &OrderingKey, after: Option<&str>) -> Result<Page<EventId>> {
+        let own = self.events.iter().filter(|(_, row)| row.event.key.as_ref() == Some(key));
+        page_of(own.map(|(at, row)| ([0, 0, -at], row)), after, KEY_MATCHES, |row| Some(row.event.id.clone()))
     }
 
     pub(super) fn search(
@@ -127,6 +133,8 @@ impl State {
             envelope: (*row.event).clone(),
             stored_at: row.stored_at,
             handlers: row.handlers.iter().map(handler).collect(),
+            removed: row.removed.iter().map(handler).collect(),
+            handed_over: row.handed_over.iter().map(handler).collect(),
         }
     }
 }

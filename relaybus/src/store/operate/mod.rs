@@ -205,27 +205,7 @@ pub trait AdminStore: Send + Sync {
 
     /// Examines the next [`KEY_WINDOW`] events in the order of [`EventSearch::Newest`], and returns the ids of those that
     /// have the ordering key `key`, including delayed ones. It stops after [`KEY_MATCHES`] ids, and the next page continues there.
-    ///
-    /// The default reads those events, where a database should compare the keys on its server.
-    fn ids_of_key<'a>(
-        &'a self,
-        key: &'a OrderingKey,
-        after: Option<&'a str>,
-    ) -> Answer<'a, Page<EventId>> {
-        Box::pin(async move {
-            let (mut items, mut next, mut read) = (Vec::new(), after.map(str::to_owned), 0);
-            loop {
-                let limit: usize = KEY_MATCHES - items.len();
-                let page = self.events(EventSearch::Newest(next.as_deref()), limit).await?;
-                let events = page.items.into_iter().map(|event| event.envelope);
-                items.extend(events.filter(|event| event.key.as_ref() == Some(key)).map(|event| event.id));
-                (next, read) = (page.next, read + limit);
-                if next.is_none() || items.len() >= KEY_MATCHES || read >= KEY_WINDOW {
-                    return Ok(Page { items, next });
-                }
-            }
-        })
-    }
+    fn ids_of_key<'a>(&'a self, key: &'a OrderingKey, after: Option<&'a str>) -> Answer<'a, Page<EventId>>;
 
     /// Returns whether the database has the table of timers, even if this store was opened without them. If so, the store
     /// must be able to list and cancel them. The default returns `false`, and leaves it to the store's capabilities.
