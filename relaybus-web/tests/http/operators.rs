@@ -234,21 +234,25 @@ async fn a_key_leads_to_its_timeline_which_erases_it() {
     assert!(!timeline.contains("a0.0"));
     let viewed: String = ask(&router, "/timeline?key=a1", &[super::LOOK], "").await.1;
     assert!(viewed.contains("a1.0") && !viewed.contains("Erase"));
-    let (status, ..) = ask(&router, "/timeline", &[TOKEN], "").await;
-    assert_eq!(status, 400);
+    assert!(page(&router, "/timeline").await.contains(r#"name="key""#));
+    let found: String = page(&router, "/find?q=a1").await;
+    assert!(follow(&router, &found, "Timeline of this key").await.contains("a1.2"));
 
-    let plan: String = follow(&router, &timeline, "Erase…").await;
+    let refused: String = follow(&router, &timeline, "Erase…").await;
+    assert!(refused.contains("1 dead letter of") && !refused.contains(r#"name="plan""#), "{refused}");
+    let plan: String = follow(&router, &refused, "Also delete unfinished work…").await;
     let done: String = confirm(&router, &plan).await;
     assert!(
         done.contains("3 events erased, 3 deliveries deleted"),
         "{done}"
     );
     let erased: String = page(&router, "/api/v1/timeline?key=a1").await;
-    assert_eq!(erased.matches(r#""isErased":true"#).count(), 3);
+    assert_eq!(erased.matches(r#""isErased":true,"deliveries""#).count(), 3);
     let after: String = page(&router, "/timeline?key=a1").await;
-    assert_eq!(after.matches(">removed<").count(), 3);
+    assert!(after.contains("3 erased events") && after.contains("3 deliveries removed") && !after.contains("a1.0"), "{after}");
+    assert_eq!(page(&router, "/find?q=a1").await.matches("> erased<").count(), 3);
     let other: String = page(&router, "/api/v1/timeline?key=a0").await;
-    assert_eq!(other.matches(r#""isErased":false"#).count(), 3);
+    assert_eq!(other.matches(r#""isErased":false,"deliveries""#).count(), 3);
     let delivery: String = page(&router, "/delivery?id=ledger%23a1.1").await;
-    assert!(delivery.contains("removed by admin action 1"), "{delivery}");
+    assert!(delivery.contains("have been erased"), "{delivery}");
 }

@@ -27,7 +27,7 @@ pub(super) struct Timer {
     pub(super) occurred_at: Option<Timestamp>,
 }
 
-fn check(store: &impl EventStore, name: &str) -> Result {
+pub(super) fn check(store: &impl EventStore, name: &str) -> Result {
     if !store.parts().backend.capabilities().timers {
         return Err(unsupported(store.parts().backend.name()));
     }

@@ -34,7 +34,7 @@ mod stopped_bus;
 mod subscriptions;
 mod timers;
 
-use customers::{dead_letters, erasure, key_rate};
+use customers::{dead_letters, erasing_handlers, erasure, erasure_stress, erasure_work, key_rate};
 use subscriptions::{joins, owed, questions, races, receivers};
 
 /// One test for each scenario on the store that `TestDatabase::$store` creates.
@@ -98,6 +98,18 @@ macro_rules! on {
             erasure::an_erasure_removes_what_the_timeline_shows_and_nothing_else
             erasure::an_erasure_waits_for_a_running_attempt_and_starts_no_follower
             erasure::a_timeline_and_an_erasure_find_a_key_in_every_window
+            erasure_work::an_erasure_leaves_unfinished_work_and_other_types_alone
+            erasure_work::an_erasure_starts_no_queued_call_and_keeps_the_pauses_of_operators
+            erasure_work::a_pause_releases_a_throttled_delivery_to_an_erasure_or_an_operator
+            erasure_work::an_erasure_covers_what_a_late_call_publishes
+            erasure_work::an_erasure_finds_timers_without_the_stores_option
+            erasure_work::an_incomplete_or_outgrown_count_needs_a_new_confirmation
+            erasure_work::an_interrupted_erasure_is_shown_until_it_is_abandoned_or_repeated
+            erasure_work::a_timeline_is_in_order_of_time_whoever_chose_the_ids
+            erasure_work::a_timeline_and_an_erasure_read_in_proportion_to_the_keys_events
+            erasing_handlers::two_handlers_erase_their_key_after_another_has_finished
+            erasing_handlers::a_handler_deletes_work_that_cannot_finish_only_on_request
+            erasing_handlers::a_purge_erases_the_event_that_an_erasing_handler_has_left
             key_rate::new_customers_overtake_two_hundred_throttled_backlogs
             delays::delayed_events_of_a_key_run_one_at_a_time_in_the_order_of_their_due_times
             delays::a_delayed_event_waits_behind_what_was_published_before_it_was_due
@@ -166,6 +178,8 @@ macro_rules! on_durable {
             jobs::overlapping_jobs_both_end_and_the_last_one_leaves_nothing
             memory_use::no_admin_read_takes_much_more_memory_than_an_export
             erasure::an_erasure_survives_kills_beside_a_publisher_of_its_key
+            erasure_work::the_claim_of_a_killed_worker_does_not_block_an_erasure
+            erasure_stress::erasures_leave_no_trace_and_cost_other_keys_nothing
             key_rate::the_rate_of_a_key_holds_when_its_owner_is_killed
             processes::a_rolling_deployment_loses_no_event_when_a_worker_is_killed
             processes::global_concurrency_and_global_rate_hold_when_workers_are_killed_or_stopped

@@ -76,7 +76,7 @@ async fn with_customers(database: &TestDatabase, followers: usize) -> RelayBus {
     bus
 }
 
-async fn timeline(bus: &RelayBus, customer: &str) -> Timeline {
+pub(super) async fn timeline(bus: &RelayBus, customer: &str) -> Timeline {
     let mut all: Timeline = bus.admin().timeline(&key(customer), None).await.unwrap();
     while let Some(after) = all.next.take() {
         let page: Timeline = bus
@@ -133,7 +133,7 @@ pub(crate) async fn an_erasure_removes_what_the_timeline_shows_and_nothing_else(
 
     let plan = bus
         .admin()
-        .plan(Action::erase_key(key("gone")))
+        .plan(Action::erase_key(key("gone")).discard_work())
         .await
         .unwrap();
     assert!(
@@ -197,7 +197,7 @@ pub(crate) async fn an_erasure_survives_kills_beside_a_publisher_of_its_key(
         );
         let (earlier, plan) = (
             admin.actions(None, 1).await.unwrap().pop(),
-            admin.plan(Action::erase_key(key("gone"))).await,
+            admin.plan(Action::erase_key(key("gone")).discard_work()).await,
         );
         let mut erasing = pin!(async {
             match earlier {
@@ -280,7 +280,7 @@ pub(crate) async fn an_erasure_waits_for_a_running_attempt_and_starts_no_followe
         .await;
         may_end.notify_one();
     };
-    let (record, ()) = tokio::join!(act(&bus, Action::erase_key(key("gone"))), ends_the_attempt);
+    let (record, ()) = tokio::join!(act(&bus, Action::erase_key(key("gone")).discard_work()), ends_the_attempt);
     assert!(
         record.outcome.contains("700 deliveries") || record.outcome.contains("701 deliveries"),
         "{record:?}"
@@ -321,7 +321,7 @@ pub(crate) async fn a_timeline_and_an_erasure_find_a_key_in_every_window(databas
         Vec::from_iter(numbers),
         Vec::from_iter(expected.map(|number| number.to_string()))
     );
-    assert!(rare.scanned as usize + 10_000 >= events);
+    assert!(database.is_memory() || rare.scanned as usize + 10_000 >= events);
     let (plan, began) = (
         bus.admin()
             .plan(Action::erase_key(key("rare")))

@@ -1,13 +1,16 @@
 //! A service with many customers throttles, inspects and erases each of them, and reacts to their dead letters.
 
 pub(crate) mod dead_letters;
+pub(crate) mod erasing_handlers;
 pub(crate) mod erasure;
+pub(crate) mod erasure_stress;
+pub(crate) mod erasure_work;
 pub(crate) mod key_rate;
 
 use relaybus::admin::{Action, ActionRecord, Actor};
 use relaybus::event::OrderingKey;
 use relaybus::store::{AnyStore, EventStore};
-use relaybus::{Event, RelayBus};
+use relaybus::{DispatcherOptions, Event, RelayBus};
 use relaybus_servers::memory::capped_argument;
 use relaybus_tests::database::{StoreOptions, TestDatabase, open};
 use serde::{Deserialize, Serialize};
@@ -30,6 +33,22 @@ fn hook(customer: &str, text: impl ToString) -> HookDue {
         customer: customer.to_owned(),
         text: text.to_string(),
     }
+}
+
+#[derive(Event, Debug, Serialize, Deserialize)]
+#[event("reminder.v1", key = customer)]
+struct Reminder {
+    customer: String,
+    text: String,
+}
+
+fn reminder(customer: &str, text: &str) -> Reminder {
+    Reminder { customer: customer.to_owned(), text: text.to_owned() }
+}
+
+/// Lets a worker notice pauses and timers soon.
+fn quick() -> DispatcherOptions {
+    DispatcherOptions::default().poll_interval("100ms")
 }
 
 fn key(customer: &str) -> OrderingKey {
@@ -58,9 +77,10 @@ async fn parents_store() -> Option<(AnyStore, String)> {
 }
 
 async fn act(bus: &RelayBus, action: Action) -> ActionRecord {
-    let plan = bus.admin().plan(action).await.unwrap();
-    bus.admin()
-        .act(plan, &Actor::new("maria"), "")
-        .await
-        .unwrap()
+    try_act(bus, action).await.unwrap()
+}
+
+async fn try_act(bus: &RelayBus, action: Action) -> relaybus::Result<ActionRecord> {
+    let plan = bus.admin().plan(action).await?;
+    bus.admin().act(plan, &Actor::new("maria"), "").await
 }

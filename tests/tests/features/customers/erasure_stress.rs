@@ -1,0 +1,147 @@
+//! Erases keys beside publishers, running and throttled calls, timers, announcements and kills.
+//!
+//! `RELAYBUS_ERASURE_SEEDS` runs more seeds.
+
+use std::collections::BTreeSet;
+use std::path::Path;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering::SeqCst};
+use std::time::Duration;
+
+use relaybus::admin::Action;
+use relaybus::store::AnyStore;
+use relaybus::{DeadLettered, Envelope, Error, Handler, RelayBus};
+use relaybus_servers::ChildProcess;
+use relaybus_servers::memory::capped;
+use relaybus_tests::crash::{Journal, lines};
+use relaybus_tests::database::TestDatabase;
+use relaybus_tests::deployment::start;
+
+use super::erasure::timeline;
+use super::{HookDue, Reminder, argument, hook, key, parents_store, quick, reminder, store, try_act};
+use crate::checks::until;
+use crate::processes::journal;
+
+const KEYS: usize = 4;
+
+async fn sleep(millis: u64) {
+    // sleep: the seed chooses when things happen.
+    tokio::time::sleep(Duration::from_millis(millis)).await;
+}
+
+/// An event's text ends with what its handlers do. Each reminder sets the next one's timer.
+fn worker(store: AnyStore, path: &Path) -> RelayBus {
+    let journal: Arc<Journal> = Arc::new(Journal::open(path).unwrap());
+    let api: RelayBus = RelayBus::builder(store.clone()).build().unwrap();
+    let (calls, publisher) = (journal.clone(), api.clone());
+    let hooks = Handler::new("hooks", move |event: Envelope<HookDue>, _| {
+        let (journal, bus, HookDue { customer, text }) = (calls.clone(), publisher.clone(), event.payload);
+        async move {
+            sleep(if text.ends_with("slow") { 300 } else { 5 }).await;
+            journal.write(&format_args!("hooks {customer} {text}"));
+            match text.rsplit(' ').next() {
+                Some("dead") => Err(Error::non_retryable(text)),
+                Some("slow" | "follow") => bus.publish_detached(reminder(&customer, &text)).await.map(drop),
+                _ => Ok(()),
+            }
+        }
+    });
+    let reminders = Handler::new("reminders", move |event: Envelope<Reminder>, _| {
+        let (bus, name) = (api.clone(), event.payload.customer.clone());
+        async move { bus.publish_detached(event.payload).delay("200ms").timer(name).await.map(drop) }
+    });
+    let calls: Arc<Journal> = journal.clone();
+    let throttled = Handler::new("throttled", move |event: Envelope<HookDue>, _| {
+        calls.write(&format_args!("throttled {} {}", event.payload.customer, event.payload.text));
+        async {}
+    });
+    let alerts = Handler::new("alerts", move |event: Envelope<DeadLettered>, _| {
+        journal.write(&format_args!("alerts {}", event.payload.error.message));
+        async {}
+    });
+    let bus = RelayBus::builder(store)
+        .dispatcher(quick().lease("3s"))
+        .handler(hooks)
+        .handler(reminders)
+        .handler(throttled.key_rate(10, Duration::from_secs(1)))
+        .handler(alerts);
+    bus.build().unwrap()
+}
+
+pub(crate) async fn erasures_leave_no_trace_and_cost_other_keys_nothing(database: &TestDatabase) {
+    if let Some((store, path)) = parents_store().await {
+        let bus: RelayBus = worker(store, path.as_ref());
+        start(&bus).await.unwrap();
+        return std::future::pending().await;
+    }
+    let bus: RelayBus = worker(store(database).await, &journal(database));
+    bus.drain().await.unwrap();
+    for seed in 0..std::env::var("RELAYBUS_ERASURE_SEEDS").map_or(1, |count| count.parse().unwrap()) {
+        println!("seed {seed}");
+        run(database, &bus, seed).await;
+    }
+}
+
+async fn run(database: &TestDatabase, bus: &RelayBus, seed: u64) {
+    let (mut random, path) = (fastrand::Rng::with_seed(seed), journal(database));
+    let spawn = || ChildProcess::spawn(&mut capped(2_048, &argument(database, path.display())).unwrap()).unwrap();
+    let (mut process, begun): (ChildProcess, AtomicUsize) = (spawn(), AtomicUsize::new(0));
+    let (kept, dead) = (format!("kept{seed}"), format!("dead{seed}"));
+    bus.publish_detached(reminder(&kept, "kept")).delay("1h").timer(&kept).await.unwrap();
+    bus.publish_detached(hook(&dead, format!("{dead} dead"))).await.unwrap();
+    let mut expected: BTreeSet<String> = BTreeSet::from([format!("alerts {dead} dead")]);
+    until("the worker runs", async || lines(&path).contains(&format!("hooks {dead} {dead} dead"))).await;
+
+    // A key's publisher goes on during the erasure, without the marker. It holds the lock while it publishes.
+    let (mut chance, lock) = (random.fork(), tokio::sync::Mutex::new(()));
+    let publisher = async {
+        for number in 0.. {
+            let guard = lock.lock().await;
+            let erasing: usize = begun.load(SeqCst);
+            if erasing == KEYS {
+                break;
+            }
+            let kind: &str = chance.choice(["plain", "plain", "plain", "follow", "follow", "slow", "dead"]).unwrap();
+            bus.publish_detached(hook(&format!("gone{seed}-{erasing}"), format!("gone-secret{seed}-{erasing} {kind}"))).await.unwrap();
+            if number < 60 && erasing > 0 && chance.bool() {
+                bus.publish_detached(hook(&format!("gone{seed}-{}", erasing - 1), "later")).await.unwrap();
+            }
+            if number % 4 == 0 {
+                bus.publish_detached(hook(&kept, number)).await.unwrap();
+                expected.extend(["hooks", "throttled"].map(|handler| format!("{handler} {kept} {number}")));
+            }
+            drop(guard);
+            sleep(chance.u64(20..100)).await;
+        }
+    };
+    let eraser = async {
+        for index in 0..KEYS {
+            sleep(random.u64(200..900)).await;
+            let guard = lock.lock().await;
+            begun.store(index + 1, SeqCst);
+            drop(guard);
+            if random.bool() {
+                drop(std::mem::replace(&mut process, spawn()));
+            }
+            let action: Action = Action::erase_key(key(&format!("gone{seed}-{index}"))).discard_work();
+            // The first calls are cancelled at a random moment.
+            for limit in [random.u64(5..100), random.u64(5..500)].into_iter().chain(std::iter::repeat(600_000)) {
+                match tokio::time::timeout(Duration::from_millis(limit), try_act(bus, action.clone())).await {
+                    Ok(Ok(_)) => break,
+                    Ok(Err(error)) => assert!(error.to_string().contains("than its plan showed"), "{error}"),
+                    Err(_) => {}
+                }
+            }
+            assert!(!database.dump().await.contains(&format!("gone-secret{seed}-{index}")), "key {index}");
+        }
+    };
+    tokio::join!(publisher, eraser);
+
+    until("the other keys are handled", async || expected.is_subset(&lines(&path).into_iter().collect())).await;
+    assert!(!database.dump().await.contains("gone-secret"));
+    let (kept, dead) = (timeline(bus, &kept).await, timeline(bus, &dead).await);
+    assert!(kept.events.iter().chain(&dead.events).all(|one| !one.is_erased && one.event.removed.is_empty()));
+    assert_eq!((kept.timers.len(), dead.events.len()), (1, 2));
+    assert_eq!(bus.admin().pauses().await.unwrap(), []);
+    assert!(bus.admin().actions(None, 100).await.unwrap().iter().all(|record| record.is_finished));
+}
