@@ -19,6 +19,7 @@ tokio::task_local! {
 /// One call of a handler.
 pub(crate) struct Handled {
     pub(crate) handler: HandlerId,
+    pub(crate) is_transactional: bool,
     pub(crate) event: Arc<Envelope>,
     /// The other events, if the handler takes a batch. No single event is then the cause of what it publishes.
     pub(crate) others: Option<Box<[Arc<Envelope>]>>,
@@ -29,12 +30,13 @@ pub(crate) fn within<F: Future>(handled: Handled, handler: F) -> impl Future<Out
     HANDLED.scope(handled, handler)
 }
 
-/// The deliveries that are being handled and have this key.
-pub(crate) fn deliveries_with(key: &OrderingKey) -> Vec<DeliveryId> {
+/// The deliveries that are being handled and have this key, and whether their handler is transactional.
+pub(crate) fn deliveries_with(key: &OrderingKey) -> (Vec<DeliveryId>, bool) {
     let found = HANDLED.try_with(|call| {
         let events = std::iter::once(&call.event).chain(call.others.iter().flatten());
         let own = events.filter(|event| event.key.as_ref() == Some(key));
-        own.map(|event| DeliveryId::new(call.handler.clone(), event.id.clone())).collect()
+        let ids = own.map(|event| DeliveryId::new(call.handler.clone(), event.id.clone()));
+        (ids.collect(), call.is_transactional)
     });
     found.unwrap_or_default()
 }

@@ -7,7 +7,7 @@ use serde::Serialize;
 
 use super::deliveries::EventView;
 use super::handle::Admin;
-use super::records::{ActionRecord, Progress};
+use super::records::ActionRecord;
 use super::timers::Timer;
 use super::words::{counted, time};
 use crate::clock::Timestamp;
@@ -102,8 +102,9 @@ impl Admin {
     pub async fn timeline(&self, key: &OrderingKey, after: Option<&str>) -> Result<Timeline> {
         let deadline: Duration = self.clock.monotonic() + BUDGET;
         let mut timeline = Timeline::default();
-        if after.is_none() && let Some(record) = self.unfinished_erasures(key).await?.pop() {
-            timeline.erasure = Progress::of(&record).ok().map(|progress| progress.shown(&record));
+        if after.is_none() {
+            let newest = self.unfinished_erasures(key).await?.into_iter().next();
+            timeline.erasure = newest.map(|(record, progress)| progress.shown(&record));
         }
         let mut cursor: String = after.unwrap_or(IN_TIMERS).to_owned();
         loop {

@@ -31,7 +31,7 @@ pub enum StateKind {
     Position = 10,
     /// The time up to which dead letters have been announced.
     Announced = 11,
-    /// What an erasure of a key has left to do.
+    /// A delivery whose handler erases its own key.
     Erasure = 13,
 }
 

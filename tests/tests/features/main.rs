@@ -110,6 +110,7 @@ macro_rules! on {
             erasing_handlers::two_handlers_erase_their_key_after_another_has_finished
             erasing_handlers::a_handler_deletes_work_that_cannot_finish_only_on_request
             erasing_handlers::a_purge_erases_the_event_that_an_erasing_handler_has_left
+            erasing_handlers::a_batch_handler_erases_its_keys_and_a_transactional_one_is_rejected
             key_rate::new_customers_overtake_two_hundred_throttled_backlogs
             delays::delayed_events_of_a_key_run_one_at_a_time_in_the_order_of_their_due_times
             delays::a_delayed_event_waits_behind_what_was_published_before_it_was_due

@@ -20,7 +20,6 @@
 //! | The process dies | The action continues with a new round and the recorded cutoff. So does any later erasure of the key. |
 
 mod handlers;
-mod markers;
 mod scope;
 mod stop;
 mod work;
@@ -29,7 +28,6 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use self::markers::Marker;
 use self::scope::Scope;
 use self::work::Work;
 use super::action::Action;
@@ -39,7 +37,7 @@ use super::records::{ActionRecord, Progress, Stage};
 use super::words::{counted, number};
 use crate::clock::Timestamp;
 use crate::error::{Error, Result};
-use crate::event::EventId;
+use crate::event::{EventId, OrderingKey};
 use crate::store::operate::{Change, Count, Delivery, Record};
 use crate::store::{DeliveryId, DeliveryStatus, EraseRequest, is_erased};
 use crate::text::ascii_json;
@@ -146,7 +144,6 @@ impl Admin {
         if !record.is_finished {
             result?;
         }
-        self.unmark_action(record.number).await?;
         match &progress.stopped {
             // A caller must not take an abandoned erasure for a complete one.
             Some(why) => Err(Error::configuration(format!("the key was not erased, because {why}"))),
@@ -158,7 +155,6 @@ impl Admin {
 impl Run<'_> {
     async fn rounds(&mut self) -> Result {
         let (admin, number) = (self.admin, self.record.number);
-        admin.mark(&self.scope.key, Marker::Unfinished { number }).await?;
         self.scope.until = self.erasure().until;
         let mut claimed: Option<DeliveryId> = None;
         for _ in 0..MAX_ROUNDS {
@@ -218,7 +214,6 @@ impl Run<'_> {
         if let Some(why) = refusal {
             self.admin.stop(self.record.clone(), why.clone()).await?;
             if work.can_finish {
-                self.admin.unmark_action(self.record.number).await?;
                 return Err(Error::postponed(WAIT));
             }
             (self.progress.stopped, self.record.is_finished) = (Some(why), true);
@@ -307,8 +302,7 @@ impl Run<'_> {
     async fn finish(&mut self) -> Result {
         let admin: &Admin = self.admin;
         let leaves_own_event: bool = self.scope.own.iter().any(|own| self.scope.has_type(&own.event_type));
-        for earlier in admin.unfinished_erasures(&self.scope.key).await? {
-            let mut progress: Progress = Progress::of(&earlier)?;
+        for (earlier, mut progress) in admin.unfinished_erasures(&self.scope.key).await? {
             if earlier.number < self.record.number && progress.at <= self.scope.until && self.scope.includes(&progress.action) {
                 (progress.stage, progress.continued_by) = (Stage::None, Some(self.progress.actor.clone()));
                 progress.updated_at = self.progress.updated_at;
@@ -371,6 +365,15 @@ impl Run<'_> {
 }
 
 impl Admin {
+    /// The key's unfinished erasures, newest first.
+    pub(super) async fn unfinished_erasures(&self, wanted: &OrderingKey) -> Result<Vec<(Record, Progress)>> {
+        let own = |record: Record| {
+            let progress: Progress = Progress::of(&record).ok()?;
+            matches!(&progress.action, Action::EraseKey { key, .. } if key == wanted).then_some((record, progress))
+        };
+        Ok(self.store().unfinished_records().await?.into_iter().filter_map(own).collect())
+    }
+
     /// The change with which an action ends early.
     pub(super) async fn last_change(&self, progress: &mut Progress, record: &Record) -> Result<NextChange> {
         if let Action::EraseKey { .. } = progress.action {

@@ -130,3 +130,31 @@ pub(crate) async fn a_purge_erases_the_event_that_an_erasing_handler_has_left(da
     second.purge_expired().await.unwrap();
     assert!(!database.dump().await.contains("gone-secret"));
 }
+
+#[relaybus::consumer(AccountClosed, id = "in-batches", batch = 10)]
+async fn in_batches(events: &[AccountClosed], bus: relaybus::State<RelayBus>) -> Result {
+    for event in events {
+        try_act(&bus, Action::erase_key(key(&event.buyer))).await?;
+    }
+    Ok(())
+}
+
+#[relaybus::consumer(AccountClosed, id = "in-transaction", transactional, attempts = 1)]
+async fn in_transaction(event: &AccountClosed, bus: relaybus::State<RelayBus>) -> Result {
+    try_act(&bus, Action::erase_key(key(&event.buyer))).await.map(drop)
+}
+
+pub(crate) async fn a_batch_handler_erases_its_keys_and_a_transactional_one_is_rejected(database: &TestDatabase) {
+    let bus: RelayBus = RelayBus::builder(store(database).await).handlers(relaybus::handlers![in_batches]).build().unwrap();
+    let of = |buyer: &str| AccountClosed { buyer: buyer.to_owned(), ..closed() };
+    bus.publish_all_detached(["a", "b", "c"].map(of).into_iter().collect::<EventBatch>()).await.unwrap();
+    assert_eq!(bus.drain().await.unwrap(), 3);
+    assert!(!database.dump().await.contains("gone-secret"));
+
+    let bus: RelayBus = RelayBus::builder(store(database).await).handlers(relaybus::handlers![in_transaction]).build().unwrap();
+    bus.publish_detached(closed()).await.unwrap();
+    bus.drain().await.unwrap();
+    let events = timeline(&bus, "gone").await.events;
+    let mut errors = events[0].deliveries.iter().filter_map(|one| one.error.as_ref());
+    assert!(errors.any(|error| error.message.contains("without `transactional`")));
+}

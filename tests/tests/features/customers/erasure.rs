@@ -167,7 +167,7 @@ pub(crate) async fn an_erasure_removes_what_the_timeline_shows_and_nothing_else(
     assert_eq!(bus.drain().await.unwrap(), 2);
 }
 
-/// Kills the process as soon as it has committed one step, unless that was the last.
+/// Kills the process as soon as it has committed a step with changes, unless that was the last.
 struct KilledAfterStep;
 
 impl Interceptor for KilledAfterStep {
@@ -177,7 +177,7 @@ impl Interceptor for KilledAfterStep {
         step: &'a Step,
     ) -> relaybus::Result<Record> {
         let record: Record = inner.step(step).await?;
-        if !record.is_finished {
+        if !record.is_finished && !step.changes.is_empty() {
             kill_process(getpid(), Signal::KILL).unwrap();
         }
         Ok(record)
@@ -223,7 +223,7 @@ pub(crate) async fn an_erasure_survives_kills_beside_a_publisher_of_its_key(
     let (mut kills, mut later): (u32, usize) = (0, 0);
     loop {
         // Each process lives a little longer, so kills also fall within the steps.
-        let polls: u32 = 3 + kills * (1 + kills / 8);
+        let polls: u32 = 3 + 2 * kills * kills;
         let status = capped(2_048, &argument(database, polls))
             .unwrap()
             .output()

@@ -56,7 +56,7 @@ fn worker(store: AnyStore, path: &Path) -> RelayBus {
         async {}
     });
     let alerts = Handler::new("alerts", move |event: Envelope<DeadLettered>, _| {
-        journal.write(&format_args!("alerts {}", event.payload.error.message));
+        journal.write(&format_args!("alerts {}", event.payload.key.unwrap()));
         async {}
     });
     let bus = RelayBus::builder(store)
@@ -89,7 +89,7 @@ async fn run(database: &TestDatabase, bus: &RelayBus, seed: u64) {
     let (kept, dead) = (format!("kept{seed}"), format!("dead{seed}"));
     bus.publish_detached(reminder(&kept, "kept")).delay("1h").timer(&kept).await.unwrap();
     bus.publish_detached(hook(&dead, format!("{dead} dead"))).await.unwrap();
-    let mut expected: BTreeSet<String> = BTreeSet::from([format!("alerts {dead} dead")]);
+    let mut expected: BTreeSet<String> = BTreeSet::from([format!("alerts {dead}")]);
     until("the worker runs", async || lines(&path).contains(&format!("hooks {dead} {dead} dead"))).await;
 
     // A key's publisher goes on during the erasure, without the marker. It holds the lock while it publishes.

@@ -147,25 +147,22 @@ pub(crate) async fn a_pause_releases_a_throttled_delivery_to_an_erasure_or_an_op
         counter.fetch_add(1, SeqCst);
         async {}
     });
-    // A new owner starts no call for one interval.
-    let bus = RelayBus::builder(store(database).await).dispatcher(quick()).handler(hooks.key_rate(1, Duration::from_mins(1)));
+    let bus = RelayBus::builder(store(database).await).dispatcher(quick()).handler(hooks.key_rate(1, Duration::from_secs(6)));
     let bus: RelayBus = bus.build().unwrap();
     start(&bus).await.unwrap();
-    for id in ["erased", "given-up"] {
-        let delivery = DeliveryId::new(HOOKS, relaybus::event::EventId::new(id).unwrap());
-        let is_claimed = async || bus.admin().explain(&delivery).await.unwrap().delivery.unwrap().session.is_some();
-        bus.publish_detached(hook("gone", id)).id(id).await.unwrap();
-        until("the delivery waits for its rate", &is_claimed).await;
-        if id == "erased" {
-            assert_eq!(act(&bus, discarding("gone")).await.count, 2);
-        } else {
-            act(&bus, pause("hooks")).await;
-            until("the delivery is released", async || !is_claimed().await).await;
-            let action: Action = serde_json::from_value(serde_json::json!({ "do": "giveUp", "delivery": delivery })).unwrap();
-            assert_eq!(act(&bus, action).await.count, 1);
-        }
+    for (customer, id) in [("kept", "k1"), ("erased", "e1"), ("gone", "g1"), ("kept", "k2"), ("erased", "e2"), ("gone", "g2")] {
+        bus.publish_detached(hook(customer, id)).id(id).await.unwrap();
     }
-    assert_eq!(calls.load(SeqCst), 0);
+    let delivery = |id: &str| DeliveryId::new(HOOKS, relaybus::event::EventId::new(id).unwrap());
+    let is_claimed = async |id: &str| bus.admin().explain(&delivery(id)).await.unwrap().delivery.unwrap().session.is_some();
+    until("both keys wait for their rate", async || is_claimed("e2").await && is_claimed("g2").await).await;
+    act(&bus, pause("hooks")).await;
+    assert_eq!(act(&bus, discarding("erased")).await.count, 3);
+    until("the other delivery is released", async || !is_claimed("g2").await).await;
+    let action: Action = serde_json::from_value(serde_json::json!({ "do": "giveUp", "delivery": delivery("g2") })).unwrap();
+    assert_eq!(act(&bus, action).await.count, 1);
+    // Without a release, the deliveries would stay claimed until after the second call of the key `kept`.
+    assert_eq!(calls.load(SeqCst), 3);
     bus.stop().await.unwrap();
 }
 
