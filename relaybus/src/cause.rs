@@ -42,7 +42,9 @@ pub(crate) fn deliveries_with(key: &OrderingKey) -> (Vec<DeliveryId>, bool) {
 }
 
 fn of_cause(read: impl FnOnce(&Envelope) -> Arc<str>) -> Option<Arc<str>> {
-    HANDLED.try_with(|call| call.others.is_none().then(|| read(&call.event))).ok()?
+    HANDLED
+        .try_with(|call| call.others.is_none().then(|| read(&call.event)))
+        .ok()?
 }
 
 /// The correlation of the event that is being handled.

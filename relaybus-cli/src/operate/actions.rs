@@ -101,7 +101,11 @@ pub(super) async fn run(
 
 fn erasure(Erase { of, types, discard }: Erase) -> Action {
     let action: Action = Action::erase_key(of.key).of_types(types);
-    if discard { action.discard_work() } else { action }
+    if discard {
+        action.discard_work()
+    } else {
+        action
+    }
 }
 
 pub(super) async fn on_dead(
@@ -162,7 +166,9 @@ async fn act(
     let plan = admin.plan(action).await?;
     let mut text = views::plan(&plan);
     if plan.count.is_some_and(Count::is_zero) {
-        if let Action::EraseKey { .. } = plan.action && !consent.dry_run {
+        if let Action::EraseKey { .. } = plan.action
+            && !consent.dry_run
+        {
             out.show(&plan, text)?;
             return Err("the key was not erased, because it has unfinished work: to delete that too, pass `--discard`".into());
         }
@@ -206,7 +212,10 @@ pub(super) async fn on_begun(
     let mut text = Text::of(format!("{}, by {}", begun.action.command(), begun.actor));
     text.append(views::outcome(&begun));
     if begun.left_to_delete > 0 {
-        text.line(format!("Left to delete permanently: {}", begun.left_to_delete));
+        text.line(format!(
+            "Left to delete permanently: {}",
+            begun.left_to_delete
+        ));
     }
     if consent.dry_run || begun.is_finished {
         out.show(&begun, text)?;

@@ -27,7 +27,8 @@ pub(super) async fn print(
     let mut report_at: Duration = clock.monotonic() + REPORT_EVERY;
     loop {
         let mut page: Timeline = admin.timeline(key, all.next.as_deref()).await?;
-        let has_any: bool = !page.events.is_empty() || !page.timers.is_empty() || page.erasure.is_some();
+        let has_any: bool =
+            !page.events.is_empty() || !page.timers.is_empty() || page.erasure.is_some();
         has_results |= has_any;
         (all.next, all.scanned) = (page.next.clone(), all.scanned + page.scanned);
         if !out.is_json {
@@ -54,8 +55,12 @@ pub(super) async fn print(
         }
     }
     if !has_results {
-        let text = format!("No stored event or timer has the key {key}. Its events may have been purged, or it is misspelt.");
-        return out.show(&Timeline::default(), Text::of(text)).map(|()| Outcome::Found);
+        let text = format!(
+            "No stored event or timer has the key {key}. Its events may have been purged, or it is misspelt."
+        );
+        return out
+            .show(&Timeline::default(), Text::of(text))
+            .map(|()| Outcome::Found);
     }
     all.events.sort_by_key(|one| Reverse(one.event.stored_at));
     if !out.is_json {
@@ -67,8 +72,17 @@ pub(super) async fn print(
 fn lines(page: &Timeline, now: Timestamp) -> Text {
     let mut text = Text::default();
     if let Some(record) = &page.erasure {
-        text.toned(Tone::Trouble, format!("An erasure of this key is unfinished: {}. If it no longer runs:", record.outcome));
-        text.toned(Tone::Command, format!("  relaybus actions continue {}", record.number));
+        text.toned(
+            Tone::Trouble,
+            format!(
+                "An erasure of this key is unfinished: {}. If it no longer runs:",
+                record.outcome
+            ),
+        );
+        text.toned(
+            Tone::Command,
+            format!("  relaybus actions continue {}", record.number),
+        );
     }
     for timer in &page.timers {
         let event_type = timer

@@ -361,7 +361,9 @@ pub(super) fn matches(found: &Found, tables: Tables) -> Text {
         );
         text.line(format!(
             "{at}  {}  {}  key {key}{}",
-            event.id, event.event_type, if event.is_erased { "  erased" } else { "" }
+            event.id,
+            event.event_type,
+            if event.is_erased { "  erased" } else { "" }
         ));
         for handler in &event.handlers {
             let id = DeliveryId::new(handler.clone(), event.id.clone());
@@ -376,8 +378,15 @@ pub(super) fn matches(found: &Found, tables: Tables) -> Text {
 
 pub(super) fn end_of_search(found: &Found, wanted: &str, tables: Tables) -> Text {
     let mut text = Text::default();
-    if found.events.iter().any(|event| event.key.as_ref().is_some_and(|key| key.as_str() == wanted)) {
-        text.toned(Tone::Command, format!("relaybus timeline -- {}", shell_word(wanted)));
+    if found
+        .events
+        .iter()
+        .any(|event| event.key.as_ref().is_some_and(|key| key.as_str() == wanted))
+    {
+        text.toned(
+            Tone::Command,
+            format!("relaybus timeline -- {}", shell_word(wanted)),
+        );
     }
     if found.events.is_empty() && found.deliveries.is_empty() {
         text.line(if found.next.is_some() {

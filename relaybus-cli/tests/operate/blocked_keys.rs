@@ -78,14 +78,31 @@ fn a_key_is_listed_and_erased() {
         "2 ",
     );
     let refused: String = evening.sh(2, "relaybus erase c-17 --yes");
-    assert!(refused.contains("2 dead letters of") && refused.contains("`--discard`"), "{refused}");
-    assert!(evening.sh(1, "relaybus erase c-17 --type other.v1 --yes").contains("misspelt"));
-    let done: String = evening.sh(0, "relaybus erase c-17 --discard --yes --reason 'ticket 4711'");
+    assert!(
+        refused.contains("2 dead letters of") && refused.contains("`--discard`"),
+        "{refused}"
+    );
+    assert!(
+        evening
+            .sh(1, "relaybus erase c-17 --type other.v1 --yes")
+            .contains("misspelt")
+    );
+    let done: String = evening.sh(
+        0,
+        "relaybus erase c-17 --discard --yes --reason 'ticket 4711'",
+    );
     assert!(done.contains("2 events erased"), "{done}");
     let listed: String = evening.sh(0, "relaybus timeline c-17");
-    assert!(listed.starts_with("2 erased events") && listed.lines().count() == 1, "{listed}");
+    assert!(
+        listed.starts_with("2 erased events") && listed.lines().count() == 1,
+        "{listed}"
+    );
     let found: String = evening.sh(0, "relaybus find c-17");
-    for shown in ["key c-17  erased", "billing.invoice: removed", "relaybus timeline -- c-17"] {
+    for shown in [
+        "key c-17  erased",
+        "billing.invoice: removed",
+        "relaybus timeline -- c-17",
+    ] {
         assert!(found.contains(shown), "{found}");
     }
     assert!(

@@ -106,7 +106,12 @@ pub(super) fn narrow(request: &AuthorizedRequest, mut action: Action) -> Result<
         }
     }
     if let Action::EraseKey { types, .. } = &mut action {
-        types.extend(request.text("type").map(|name| relaybus::event::EventType::new(name.trim())).transpose()?);
+        types.extend(
+            request
+                .text("type")
+                .map(|name| relaybus::event::EventType::new(name.trim()))
+                .transpose()?,
+        );
     }
     let first: Option<u64> = request.text("first").map(input::count).transpose()?;
     let spread = request.duration("spread")?;

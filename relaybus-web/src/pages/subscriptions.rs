@@ -178,7 +178,9 @@ pub(super) fn plan_options(request: &AuthorizedRequest, action: &Action) -> Mark
                 }
             }
         }
-        Action::EraseKey { discard, .. } => super::timeline::erase_options(request, action, *discard),
+        Action::EraseKey { discard, .. } => {
+            super::timeline::erase_options(request, action, *discard)
+        }
         _ => html! {},
     }
 }

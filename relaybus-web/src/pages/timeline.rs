@@ -18,7 +18,11 @@ use crate::view::tables::{cell, error_of, table};
 pub(super) async fn page(request: &AuthorizedRequest, overview: &Overview) -> Result<Page> {
     if request.text("key").is_none() && request.text(KEY_OF).is_none() {
         let lead = html! { "Enter an ordering key, such as a customer’s id, to list or erase its timers and events." };
-        return Ok(Page::new("Timeline", "relaybus timeline KEY", key_field(request)).lead(lead).still());
+        return Ok(
+            Page::new("Timeline", "relaybus timeline KEY", key_field(request))
+                .lead(lead)
+                .still(),
+        );
     }
     let (key, now) = (request.needed_key().await?, overview.read_at);
     let found: Timeline = scan(request, &key).await?;
@@ -27,10 +31,16 @@ pub(super) async fn page(request: &AuthorizedRequest, overview: &Overview) -> Re
         ("Handlers", "stacked"),
         ("Stored", "num stacked"),
     ];
-    let rows = found.events.iter().filter(|one| !one.is_folded()).map(|one| row(request, one, now));
+    let rows = found
+        .events
+        .iter()
+        .filter(|one| !one.is_folded())
+        .map(|one| row(request, one, now));
     let erased: Option<String> = found.erased_events(now);
     let no_rows: &str = match (&erased, request.text("after")) {
-        (None, None) => "No stored event has this key. Its events may have been purged, or it is misspelt.",
+        (None, None) => {
+            "No stored event has this key. Its events may have been purged, or it is misspelt."
+        }
         _ => "No further events have this key.",
     };
     let progress = html! { @if found.next.is_some() && found.scanned > 0 { "searched " (number(found.scanned)) " events for this page" } };
@@ -73,7 +83,11 @@ fn key_field(request: &AuthorizedRequest) -> Markup {
 }
 
 /// The ways to widen or narrow the plan of an erasure.
-pub(super) fn erase_options(request: &AuthorizedRequest, action: &Action, discards: bool) -> Markup {
+pub(super) fn erase_options(
+    request: &AuthorizedRequest,
+    action: &Action,
+    discards: bool,
+) -> Markup {
     html! {
         form.body.row.below method="post" action=(request.to("/plan")) {
             input type="hidden" name="action" value=(packed(action));

@@ -236,10 +236,17 @@ async fn a_key_leads_to_its_timeline_which_erases_it() {
     assert!(viewed.contains("a1.0") && !viewed.contains("Erase"));
     assert!(page(&router, "/timeline").await.contains(r#"name="key""#));
     let found: String = page(&router, "/find?q=a1").await;
-    assert!(follow(&router, &found, "Timeline of this key").await.contains("a1.2"));
+    assert!(
+        follow(&router, &found, "Timeline of this key")
+            .await
+            .contains("a1.2")
+    );
 
     let refused: String = follow(&router, &timeline, "Erase…").await;
-    assert!(refused.contains("1 dead letter of") && !refused.contains(r#"name="plan""#), "{refused}");
+    assert!(
+        refused.contains("1 dead letter of") && !refused.contains(r#"name="plan""#),
+        "{refused}"
+    );
     let plan: String = follow(&router, &refused, "Also delete unfinished work…").await;
     let done: String = confirm(&router, &plan).await;
     assert!(
@@ -249,8 +256,19 @@ async fn a_key_leads_to_its_timeline_which_erases_it() {
     let erased: String = page(&router, "/api/v1/timeline?key=a1").await;
     assert_eq!(erased.matches(r#""isErased":true,"deliveries""#).count(), 3);
     let after: String = page(&router, "/timeline?key=a1").await;
-    assert!(after.contains("3 erased events") && after.contains("3 deliveries removed") && !after.contains("a1.0"), "{after}");
-    assert_eq!(page(&router, "/find?q=a1").await.matches("> erased<").count(), 3);
+    assert!(
+        after.contains("3 erased events")
+            && after.contains("3 deliveries removed")
+            && !after.contains("a1.0"),
+        "{after}"
+    );
+    assert_eq!(
+        page(&router, "/find?q=a1")
+            .await
+            .matches("> erased<")
+            .count(),
+        3
+    );
     let other: String = page(&router, "/api/v1/timeline?key=a0").await;
     assert_eq!(other.matches(r#""isErased":false,"deliveries""#).count(), 3);
     let delivery: String = page(&router, "/delivery?id=ledger%23a1.1").await;

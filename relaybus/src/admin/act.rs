@@ -255,7 +255,9 @@ impl Admin {
             reason: progress.reason.clone(),
         });
         let changes = end.into_iter().chain([pause]);
-        Ok(NextChange::Each(changes.map(|one| (one, progress.updated_at)).collect()))
+        Ok(NextChange::Each(
+            changes.map(|one| (one, progress.updated_at)).collect(),
+        ))
     }
 
     /// Unsubscribes the old handler first, so that no new deliveries arrive for it afterwards.

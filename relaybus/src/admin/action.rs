@@ -202,7 +202,11 @@ impl Action {
     /// Creates an action that erases the data of the ordering key `key`.
     #[must_use]
     pub fn erase_key(key: OrderingKey) -> Self {
-        Self::EraseKey { key, types: Vec::new(), discard: false }
+        Self::EraseKey {
+            key,
+            types: Vec::new(),
+            discard: false,
+        }
     }
 
     /// Limits an erasure to these event types, in addition to those of earlier calls. It has no effect on other actions.
@@ -342,10 +346,19 @@ impl Action {
             Self::SkipBackfill { handler } => Command::new("backfill")
                 .argument(handler)
                 .flag("none", true),
-            Self::EraseKey { key, types, discard } => {
-                let command = types.iter().fold(command, |command, name| command.option("type", Some(name)));
+            Self::EraseKey {
+                key,
+                types,
+                discard,
+            } => {
+                let command = types
+                    .iter()
+                    .fold(command, |command, name| command.option("type", Some(name)));
                 // The flag without a name ends the options.
-                command.flag("discard", *discard).flag("", key.as_str().starts_with('-')).argument(key)
+                command
+                    .flag("discard", *discard)
+                    .flag("", key.as_str().starts_with('-'))
+                    .argument(key)
             }
             Self::CancelTimer { name } if name.starts_with('-') => {
                 Command::new("timers cancel --").argument(name)

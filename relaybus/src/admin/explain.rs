@@ -159,7 +159,9 @@ impl Admin {
         if let (Why::Running { since: None, .. }, Some(rate)) =
             (why, policy.and_then(|policy| policy.key_rate.as_ref()))
         {
-            *sentence += &format!(". It stays claimed while it waits for `key_rate = \"{rate}\"`, unless you pause its key");
+            *sentence += &format!(
+                ". It stays claimed while it waits for `key_rate = \"{rate}\"`, unless you pause its key"
+            );
         }
         if let Some(cause) = self.outside_cause(head, why, facts).await {
             *sentence += &cause;

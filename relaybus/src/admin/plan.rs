@@ -297,7 +297,11 @@ impl Admin {
         };
         let is_paused: bool = match plan.action {
             Action::Pause(_) => self.has_lasting_pause(target).await?,
-            _ => self.pauses().await?.iter().any(|pause| pause.target == *target),
+            _ => self
+                .pauses()
+                .await?
+                .iter()
+                .any(|pause| pause.target == *target),
         };
         let mut limits = 0;
         if matches!(plan.action, Action::Resume(_)) && target.key.is_none() {

@@ -209,7 +209,9 @@ impl Progress {
             _ if record.is_finished => 0,
             Action::Discard { .. } => self.deletes.saturating_sub(self.selected),
             // Dead letters go first.
-            Action::Purge { .. } | Action::Unsubscribe { .. } => self.deletes.saturating_sub(record.count),
+            Action::Purge { .. } | Action::Unsubscribe { .. } => {
+                self.deletes.saturating_sub(record.count)
+            }
             Action::EraseKey { .. } => self.deletes.saturating_sub(erasure.deleted(record)),
             _ => self.deletes,
         };
@@ -269,11 +271,7 @@ impl Progress {
                 "The cancel has begun".to_owned()
             }
             Action::CancelTimer { .. } => "No timer with this name was pending".to_owned(),
-            Action::EraseKey { .. } => self
-                .erasure
-                .clone()
-                .unwrap_or_default()
-                .outcome(record),
+            Action::EraseKey { .. } => self.erasure.clone().unwrap_or_default().outcome(record),
             Action::SkipBackfill { .. } if self.planned > 0 => {
                 "The past events are skipped".to_owned()
             }

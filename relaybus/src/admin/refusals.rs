@@ -80,7 +80,9 @@ impl Admin {
     /// Whether exactly this target has a pause other than an erasure's.
     pub(crate) async fn has_lasting_pause(&self, target: &PauseTarget) -> Result<bool> {
         let pauses = self.pauses().await?;
-        Ok(pauses.iter().any(|pause| pause.target == *target && !pause.is_of_erasure()))
+        Ok(pauses
+            .iter()
+            .any(|pause| pause.target == *target && !pause.is_of_erasure()))
     }
 
     pub(crate) async fn is_paused(&self, handler: &HandlerId) -> Result<bool> {

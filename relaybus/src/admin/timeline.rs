@@ -63,11 +63,26 @@ impl Timeline {
     pub fn erased_events(&self, now: Timestamp) -> Option<String> {
         let folded = self.events.iter().filter(|one| one.is_folded());
         let times = folded.clone().map(|one| one.event.stored_at);
-        let (first, last) = (time(times.clone().min()?, now), time(times.clone().max()?, now));
-        let events: String = counted(Count::Exact(times.count() as u64), "erased event", "erased events");
-        let removed = folded.flat_map(TimelineEvent::statuses).filter(|(_, status)| status.is_none());
-        let removed: String = counted(Count::Exact(removed.count() as u64), "delivery", "deliveries");
-        Some(format!("{events}, stored from {first} to {last}, with {removed} removed unhandled"))
+        let (first, last) = (
+            time(times.clone().min()?, now),
+            time(times.clone().max()?, now),
+        );
+        let events: String = counted(
+            Count::Exact(times.count() as u64),
+            "erased event",
+            "erased events",
+        );
+        let removed = folded
+            .flat_map(TimelineEvent::statuses)
+            .filter(|(_, status)| status.is_none());
+        let removed: String = counted(
+            Count::Exact(removed.count() as u64),
+            "delivery",
+            "deliveries",
+        );
+        Some(format!(
+            "{events}, stored from {first} to {last}, with {removed} removed unhandled"
+        ))
     }
 }
 
@@ -117,12 +132,14 @@ impl Admin {
                         .into_iter()
                         .filter(|one| one.key.as_ref() == Some(key)),
                 );
-                Some(
-                    page.next
-                        .map_or_else(|| FIRST_EVENTS.to_owned(), |next| format!("{IN_TIMERS}{next}")),
-                )
+                Some(page.next.map_or_else(
+                    || FIRST_EVENTS.to_owned(),
+                    |next| format!("{IN_TIMERS}{next}"),
+                ))
             } else {
-                let page = self.key_page(key, Some(&*cursor).filter(|text| *text != FIRST_EVENTS)).await?;
+                let page = self
+                    .key_page(key, Some(&*cursor).filter(|text| *text != FIRST_EVENTS))
+                    .await?;
                 timeline
                     .events
                     .extend(self.timeline_events(page.events).await?);
@@ -137,7 +154,9 @@ impl Admin {
                 _ => break,
             }
         }
-        timeline.events.sort_by_key(|one| Reverse(one.event.stored_at));
+        timeline
+            .events
+            .sort_by_key(|one| Reverse(one.event.stored_at));
         Ok(timeline)
     }
 

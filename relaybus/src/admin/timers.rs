@@ -76,8 +76,7 @@ impl Admin {
         mut query: TimerQuery,
         limit: usize,
     ) -> Result<Page<Timer>> {
-        let (mut items, mut has_more): (Vec<Timer>, bool) =
-            (Vec::new(), self.has_timers().await?);
+        let (mut items, mut has_more): (Vec<Timer>, bool) = (Vec::new(), self.has_timers().await?);
         for _ in 0..MAX_PAGES {
             if has_more && items.len() <= limit {
                 let page: Vec<StoredTimer> = self.store.outbox().list_timers(&query).await?;
@@ -146,7 +145,11 @@ impl Admin {
             .store
             .begin(&self.store.backend().capabilities().timer_transaction(None))
             .await?;
-        let was_pending: bool = self.store.put_timer(&mut transaction, &emptying(name, now)).await? != TimerFound::Nothing;
+        let was_pending: bool = self
+            .store
+            .put_timer(&mut transaction, &emptying(name, now))
+            .await?
+            != TimerFound::Nothing;
         transaction.commit().await?;
         Ok(was_pending)
     }

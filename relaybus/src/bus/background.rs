@@ -284,7 +284,10 @@ impl Engine {
         // The count falls only afterwards, because a shutdown can abort this call and must then repeat it.
         if let count @ 1.. = self.finished_events.erasers.load(Relaxed) {
             self.finish_erasures().await;
-            let _ = self.finished_events.erasers.compare_exchange(count, 0, Relaxed, Relaxed);
+            let _ = self
+                .finished_events
+                .erasers
+                .compare_exchange(count, 0, Relaxed, Relaxed);
         }
     }
 

@@ -125,7 +125,13 @@ impl Stop {
             let patience = (times.deadline.saturating_sub(now) / 4).min(Duration::from_secs(1));
             ended_by(engine, reporting.stop(), now + patience).await;
         }
-        if engine.erases_payloads() || engine.finished_events.erasers.load(std::sync::atomic::Ordering::Relaxed) > 0 {
+        if engine.erases_payloads()
+            || engine
+                .finished_events
+                .erasers
+                .load(std::sync::atomic::Ordering::Relaxed)
+                > 0
+        {
             let now = engine.clock.monotonic();
             let patience = times.deadline.saturating_sub(now) / 2;
             ended_by(

@@ -159,7 +159,10 @@ async fn compare_reads(bus: RelayBus) {
 
 async fn erase_archive(admin: &relaybus::admin::Admin) {
     let key = relaybus::event::OrderingKey::new("archive").unwrap();
-    let plan = admin.plan(Action::erase_key(key).discard_work()).await.unwrap();
+    let plan = admin
+        .plan(Action::erase_key(key).discard_work())
+        .await
+        .unwrap();
     let record = admin
         .act(plan, &relaybus::admin::Actor::new("maria"), "")
         .await;

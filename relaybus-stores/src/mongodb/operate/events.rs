@@ -80,9 +80,13 @@ impl Operator {
         after: Option<&str>,
     ) -> Result<Page<EventId>> {
         // A cursor within a window also holds the window's end, so that the end is searched once.
-        let (start, end) = after.and_then(|text| text.split_once('.')).map_or((after, None), |(start, end)| (Some(start), Some(end)));
+        let (start, end) = after
+            .and_then(|text| text.split_once('.'))
+            .map_or((after, None), |(start, end)| (Some(start), Some(end)));
         let parse = |text: &str| {
-            let parsed = text.split_once('_').and_then(|(at, n)| at.parse::<i64>().ok().zip(n.parse::<i64>().ok()));
+            let parsed = text
+                .split_once('_')
+                .and_then(|(at, n)| at.parse::<i64>().ok().zip(n.parse::<i64>().ok()));
             parsed.ok_or_else(|| invalid_cursor(text))
         };
         let mut filter = doc! { "at": { "$gte": i64::MIN } };
@@ -104,7 +108,11 @@ impl Operator {
         let last: Option<(i64, i64)> = match end {
             Some("") => None,
             Some(text) => Some(parse(text)?),
-            None => commands.fetch_hinted("age", last).await?.last().and_then(position),
+            None => commands
+                .fetch_hinted("age", last)
+                .await?
+                .last()
+                .and_then(position),
         };
         let mut conditions = vec![
             filter,
@@ -122,7 +130,10 @@ impl Operator {
             next = Some(format!("{at}_{n}.{}", next.unwrap_or_default()));
         }
         Ok(Page {
-            items: rows(found)?.into_iter().filter_map(|row| row.event_id).collect(),
+            items: rows(found)?
+                .into_iter()
+                .filter_map(|row| row.event_id)
+                .collect(),
             next,
         })
     }

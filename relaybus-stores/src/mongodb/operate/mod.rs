@@ -244,7 +244,13 @@ impl AdminStore for Operator {
     }
 
     fn has_timers(&self) -> Answer<'_, bool> {
-        Box::pin(async move { Ok(!self.schema.indexes(self.db.connections.timers()).await?.is_empty()) })
+        Box::pin(async move {
+            Ok(!self
+                .schema
+                .indexes(self.db.connections.timers())
+                .await?
+                .is_empty())
+        })
     }
 
     fn lists_newest_first(&self) -> bool {

@@ -107,8 +107,7 @@ impl Operator {
                 Change::Deliver(to, events) => self.deliver(commands, to, events, now).await?,
                 Change::Pause(pause) => self.pause(commands, pause).await?,
                 Change::Resume(target) | Change::EndPause(target) => {
-                    self.resume(commands, target, change)
-                        .await?
+                    self.resume(commands, target, change).await?
                 }
                 Change::HandOver { from, to, limit } => {
                     let moved: Option<usize> = self.hand_over(commands, from, to, *limit).await?;

@@ -1,6 +1,8 @@
 //! Admin queries that find events by id, by id prefix, or newest first.
 
-use relaybus::store::operate::{COUNTED, EventSearch, KEY_MATCHES, KEY_WINDOW, Page, StoredEvent, largest_body};
+use relaybus::store::operate::{
+    COUNTED, EventSearch, KEY_MATCHES, KEY_WINDOW, Page, StoredEvent, largest_body,
+};
 use relaybus::{Result, event::EventId, event::OrderingKey};
 use sqlx::Row;
 use sqlx::sqlite::SqliteRow;
@@ -119,7 +121,10 @@ pub(super) async fn ids_of_key(
         .text(NEWEST)
     };
     Ok(Page {
-        next: found.last().filter(|(.., has_key)| !has_key || found.len() == KEY_MATCHES).map(|(_, seq, _)| cursor(*seq)),
+        next: found
+            .last()
+            .filter(|(.., has_key)| !has_key || found.len() == KEY_MATCHES)
+            .map(|(_, seq, _)| cursor(*seq)),
         items: found
             .into_iter()
             .filter_map(|(id, _, has_key)| id.filter(|_| has_key))

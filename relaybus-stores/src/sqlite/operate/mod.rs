@@ -205,7 +205,11 @@ impl AdminStore for Operator {
     }
 
     fn has_timers(&self) -> Answer<'_, bool> {
-        let found = self.fetch(&self.db.sql.operate.has_timers, Binds::default(), |_| Ok(()));
+        let found = self.fetch(
+            &self.db.sql.operate.has_timers,
+            Binds::default(),
+            |_| Ok(()),
+        );
         Box::pin(async move { Ok(!found.await?.is_empty()) })
     }
 

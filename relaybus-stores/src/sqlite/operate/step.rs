@@ -28,7 +28,9 @@ pub(super) async fn apply(store: &Operator, step: &Step) -> Result<Record> {
             Change::Purge(request) => {
                 deletes = store.retention.deletes_of_step(step, request).await?
             }
-            Change::HandOver { .. } | Change::DiscardPending(_) => store.sessions.take_over_ended(now).await?,
+            Change::HandOver { .. } | Change::DiscardPending(_) => {
+                store.sessions.take_over_ended(now).await?
+            }
             _ => {}
         }
     }
@@ -122,7 +124,10 @@ async fn change(
             }
             Change::Pause(pause) => (vec![Call::new(&sql.pause, pause_binds(pause))], 0..1),
             Change::Resume(target) | Change::EndPause(target) => {
-                let resume = Call::new(&sql.resume, target_binds(target).with("actor", change.only_pause_of()));
+                let resume = Call::new(
+                    &sql.resume,
+                    target_binds(target).with("actor", change.only_pause_of()),
+                );
                 let mut ended: u64 = changes(&run(connection, resume).await?, 0);
                 if let Some(handler) = change.ends_rate_limits_of() {
                     ended += store.end_rate_limits(connection, handler).await?;

@@ -124,10 +124,17 @@ pub async fn a_paused_key_holds_up_nothing_else<F: StoreFactory>(f: &F) {
     );
     assert_eq!(ids(&worker.drain(at(8)).await), ["k0", "k3"]);
     // An erasure ends only its own pause.
-    let own = Pause { actor: Pause::ERASURE.to_owned(), ..pause("h", Some("k")) };
+    let own = Pause {
+        actor: Pause::ERASURE.to_owned(),
+        ..pause("h", Some("k"))
+    };
     rig.change(Change::Pause(own), at(9)).await;
     for (text, hits) in [("a", 0), ("k", 1)] {
-        assert_eq!(rig.change(Change::EndPause(target("h", Some(text))), at(9)).await, hits);
+        assert_eq!(
+            rig.change(Change::EndPause(target("h", Some(text))), at(9))
+                .await,
+            hits
+        );
     }
     rig.close().await;
 }

@@ -26,7 +26,11 @@ impl AdminStore for Mutant {
         self.inner.parts().admin.lists_newest_first()
     }
 
-    fn ids_of_key<'a>(&'a self, key: &'a OrderingKey, after: Option<&'a str>) -> Answer<'a, Page<EventId>> {
+    fn ids_of_key<'a>(
+        &'a self,
+        key: &'a OrderingKey,
+        after: Option<&'a str>,
+    ) -> Answer<'a, Page<EventId>> {
         self.inner.parts().admin.ids_of_key(key, after)
     }
 

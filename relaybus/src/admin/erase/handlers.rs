@@ -72,9 +72,14 @@ impl Admin {
             return Ok(false);
         }
         let markers = self.markers().await?.into_iter().map(|(_, marker)| marker);
-        scope.erasers.extend(markers.filter(|one| one.key == scope.key).map(|one| one.delivery));
+        scope.erasers.extend(
+            markers
+                .filter(|one| one.key == scope.key)
+                .map(|one| one.delivery),
+        );
         for Line { head, page } in self.lines_of(&scope.key).await? {
-            let has_work: bool = page.next.is_some() || page.items.iter().any(|one| scope.may_cover(one));
+            let has_work: bool =
+                page.next.is_some() || page.items.iter().any(|one| scope.may_cover(one));
             let has_run: bool = head.session.is_some() && head.claims == 0;
             if head.is_parked || scope.is_eraser(&head) && !(has_run && has_work) {
                 scope.blocked.insert(head.id.handler().clone());
@@ -102,25 +107,46 @@ impl Admin {
     pub(crate) async fn finish_erasures(&self) -> Result {
         for (name, marker) in self.markers().await? {
             let is_over: bool = match marker.has_erased {
-                true => self.erase_finished(std::slice::from_ref(marker.delivery.event_id())).await?.1,
+                true => {
+                    self.erase_finished(std::slice::from_ref(marker.delivery.event_id()))
+                        .await?
+                        .1
+                }
                 false => self.located(&marker.delivery).await?.is_none(),
             };
             if is_over {
-                self.store.state().write_state(StateKind::Erasure, &name, None, Existing::Replace).await?;
+                self.store
+                    .state()
+                    .write_state(StateKind::Erasure, &name, None, Existing::Replace)
+                    .await?;
             }
         }
         Ok(())
     }
 
     async fn markers(&self) -> Result<Vec<(String, Marker)>> {
-        let stored = self.store.state().read_state(StateKind::Erasure).await?.into_iter();
-        Ok(stored.filter_map(|(name, body)| Some((name, serde_json::from_str(&body).ok()?))).collect())
+        let stored = self
+            .store
+            .state()
+            .read_state(StateKind::Erasure)
+            .await?
+            .into_iter();
+        Ok(stored
+            .filter_map(|(name, body)| Some((name, serde_json::from_str(&body).ok()?)))
+            .collect())
     }
 
     /// Each state has its own record, so that neither a retry nor a purge can undo `has_erased`.
     async fn mark(&self, key: &OrderingKey, own: &Delivery, has_erased: bool) -> Result {
         let name = format!("{:016x} {has_erased}", stable_hash(&own.id.to_string()));
-        let marker = Marker { key: key.clone(), delivery: own.id.clone(), has_erased };
-        self.store.state().save(StateKind::Erasure, &name, &marker, Existing::Keep).await
+        let marker = Marker {
+            key: key.clone(),
+            delivery: own.id.clone(),
+            has_erased,
+        };
+        self.store
+            .state()
+            .save(StateKind::Erasure, &name, &marker, Existing::Keep)
+            .await
     }
 }

@@ -87,10 +87,14 @@ impl Erasure {
             count(self.timers, "timer", "timers")
         );
         match &self.waits_for {
-            _ if self.leaves_own_event => outcome += "; the handler's own event is erased after it completes",
+            _ if self.leaves_own_event => {
+                outcome += "; the handler's own event is erased after it completes"
+            }
             _ if record.is_finished => {}
             Some((delivery, _)) => outcome += &format!(" while waiting for {delivery}"),
-            None if self.scanned > 0 => outcome += &format!(" after scanning {} events", number(self.scanned)),
+            None if self.scanned > 0 => {
+                outcome += &format!(" after scanning {} events", number(self.scanned))
+            }
             None => {}
         }
         outcome
@@ -123,7 +127,11 @@ struct Run<'a> {
 
 impl Admin {
     /// Runs an erasure until it is finished. `record` is `None` for a new one.
-    pub(super) async fn erase(&self, progress: Progress, record: Option<Record>) -> Result<ActionRecord> {
+    pub(super) async fn erase(
+        &self,
+        progress: Progress,
+        record: Option<Record>,
+    ) -> Result<ActionRecord> {
         let mut scope: Scope = self.scope_of(&progress.action).await?;
         self.yield_to_other_handlers(&mut scope).await?;
         let (confirmed, continued_by) = (progress.deletes, progress.continued_by.clone());
@@ -136,18 +144,31 @@ impl Admin {
             saved_at: Duration::ZERO,
         };
         let result: Result = async {
-            run.save(Vec::new(), |progress, _| progress.continued_by.clone_from(&continued_by)).await?;
+            run.save(Vec::new(), |progress, _| {
+                progress.continued_by.clone_from(&continued_by)
+            })
+            .await?;
             run.rounds().await
         }
         .await;
-        let Run { scope, progress, record, .. } = run;
+        let Run {
+            scope,
+            progress,
+            record,
+            ..
+        } = run;
         if !record.is_finished {
             result?;
         }
         match &progress.stopped {
             // A caller must not take an abandoned erasure for a complete one.
-            Some(why) => Err(Error::configuration(format!("the key was not erased, because {why}"))),
-            None => self.leave_own_events(&scope).await.map(|()| progress.shown(&record)),
+            Some(why) => Err(Error::configuration(format!(
+                "the key was not erased, because {why}"
+            ))),
+            None => self
+                .leave_own_events(&scope)
+                .await
+                .map(|()| progress.shown(&record)),
         }
     }
 }
@@ -169,7 +190,8 @@ impl Run<'_> {
                 return self.finish().await;
             }
             (claimed, self.scope.until) = (work.claimed, Timestamp::EPOCH);
-            self.save(Vec::new(), |_, erasure| erasure.until = Timestamp::EPOCH).await?;
+            self.save(Vec::new(), |_, erasure| erasure.until = Timestamp::EPOCH)
+                .await?;
             admin.clock.sleep(WAIT).await;
         }
         Err(Error::configuration(format!(
@@ -195,7 +217,9 @@ impl Run<'_> {
     async fn list_timers(&mut self, work: &mut Work) -> Result {
         let mut after: Option<String> = None;
         loop {
-            after = work.add_timers(self.admin, &self.scope, after.as_deref()).await?;
+            after = work
+                .add_timers(self.admin, &self.scope, after.as_deref())
+                .await?;
             if after.is_none() {
                 return Ok(());
             }
@@ -221,7 +245,8 @@ impl Run<'_> {
         }
         let deleted: u64 = self.erasure().deleted(&self.record);
         // No person confirms a handler's plan, and an announcement only tells of work that was confirmed.
-        let is_outgrown: bool = self.scope.own.is_empty() && work.total() - work.announcements > self.confirmed.saturating_sub(deleted);
+        let is_outgrown: bool = self.scope.own.is_empty()
+            && work.total() - work.announcements > self.confirmed.saturating_sub(deleted);
         let all: u64 = deleted + work.total();
         self.save(Vec::new(), |progress, erasure| {
             (progress.deletes, erasure.until, erasure.timers_left) = (all, until, timers);
@@ -245,7 +270,10 @@ impl Run<'_> {
         }
         if !work.timers.is_empty() {
             let left: u64 = work.timers.len() as u64 - cancelled;
-            self.save(Vec::new(), |_, erasure| (erasure.timers, erasure.timers_left) = (erasure.timers + cancelled, left)).await?;
+            self.save(Vec::new(), |_, erasure| {
+                (erasure.timers, erasure.timers_left) = (erasure.timers + cancelled, left)
+            })
+            .await?;
         }
         Ok(cancelled == work.timers.len() as u64
             && self.discard(false, work.pending).await?
@@ -265,11 +293,18 @@ impl Run<'_> {
                 return Ok(false);
             }
             found.sort_by(|a, b| a.id.handler().cmp(b.id.handler()));
-            let change = if is_dead { Change::Discard } else { Change::DiscardPending };
+            let change = if is_dead {
+                Change::Discard
+            } else {
+                Change::DiscardPending
+            };
             let handlers = found.chunk_by(|a, b| a.id.handler() == b.id.handler());
             let changes: Vec<Change> = handlers.map(|own| change(own.to_vec())).collect();
             if !changes.is_empty() {
-                is_exact &= self.save(changes, |_, erasure| erasure.counted_until = None).await? == count;
+                is_exact &= self
+                    .save(changes, |_, erasure| erasure.counted_until = None)
+                    .await?
+                    == count;
             }
             left -= count;
         }
@@ -287,10 +322,15 @@ impl Run<'_> {
             if page.has_follow_up || !page.deliveries.is_empty() {
                 return Ok(false);
             }
-            let ids: Vec<EventId> = page.events.into_iter().map(|event| event.envelope.id).collect();
+            let ids: Vec<EventId> = page
+                .events
+                .into_iter()
+                .map(|event| event.envelope.id)
+                .collect();
             let (erased, is_complete) = admin.erase_finished(&ids).await?;
             if erased > 0 {
-                self.save(Vec::new(), |_, erasure| erasure.events += erased).await?;
+                self.save(Vec::new(), |_, erasure| erasure.events += erased)
+                    .await?;
             }
             if !is_complete {
                 return Ok(false);
@@ -301,10 +341,18 @@ impl Run<'_> {
 
     async fn finish(&mut self) -> Result {
         let admin: &Admin = self.admin;
-        let leaves_own_event: bool = self.scope.own.iter().any(|own| self.scope.has_type(&own.event_type));
+        let leaves_own_event: bool = self
+            .scope
+            .own
+            .iter()
+            .any(|own| self.scope.has_type(&own.event_type));
         for (earlier, mut progress) in admin.unfinished_erasures(&self.scope.key).await? {
-            if earlier.number < self.record.number && progress.at <= self.scope.until && self.scope.includes(&progress.action) {
-                (progress.stage, progress.continued_by) = (Stage::None, Some(self.progress.actor.clone()));
+            if earlier.number < self.record.number
+                && progress.at <= self.scope.until
+                && self.scope.includes(&progress.action)
+            {
+                (progress.stage, progress.continued_by) =
+                    (Stage::None, Some(self.progress.actor.clone()));
                 progress.updated_at = self.progress.updated_at;
                 let change: NextChange = admin.last_change(&mut progress, &earlier).await?;
                 admin.step(&progress, earlier.steps, change).await?;
@@ -339,7 +387,11 @@ impl Run<'_> {
 
     /// Applies `changes` and `update` in one step, and returns the number of changed rows. If another call runs the same
     /// action and was first, the step is repeated on top of that call's.
-    async fn save(&mut self, changes: Vec<Change>, update: impl Fn(&mut Progress, &mut Erasure) + Send) -> Result<u64> {
+    async fn save(
+        &mut self,
+        changes: Vec<Change>,
+        update: impl Fn(&mut Progress, &mut Erasure) + Send,
+    ) -> Result<u64> {
         while !self.record.is_finished {
             let (mut progress, now) = (self.progress.clone(), self.admin.now().await?);
             let mut erasure: Erasure = self.erasure();
@@ -349,9 +401,13 @@ impl Run<'_> {
             update(&mut progress, &mut erasure);
             progress.erasure = Some(erasure);
             let change = NextChange::Each(changes.iter().map(|one| (one.clone(), now)).collect());
-            let after: Record = self.admin.step(&progress, self.record.steps, change).await?;
+            let after: Record = self
+                .admin
+                .step(&progress, self.record.steps, change)
+                .await?;
             let before: Record = std::mem::replace(&mut self.record, after);
-            (self.progress, self.saved_at) = (Progress::of(&self.record)?, self.admin.clock.monotonic());
+            (self.progress, self.saved_at) =
+                (Progress::of(&self.record)?, self.admin.clock.monotonic());
             if self.record.steps == before.steps + 1 && self.record.body == ascii_json(&progress) {
                 return Ok(self.record.count - before.count);
             }
@@ -366,21 +422,40 @@ impl Run<'_> {
 
 impl Admin {
     /// The key's unfinished erasures, newest first.
-    pub(super) async fn unfinished_erasures(&self, wanted: &OrderingKey) -> Result<Vec<(Record, Progress)>> {
+    pub(super) async fn unfinished_erasures(
+        &self,
+        wanted: &OrderingKey,
+    ) -> Result<Vec<(Record, Progress)>> {
         let own = |record: Record| {
             let progress: Progress = Progress::of(&record).ok()?;
-            matches!(&progress.action, Action::EraseKey { key, .. } if key == wanted).then_some((record, progress))
+            matches!(&progress.action, Action::EraseKey { key, .. } if key == wanted)
+                .then_some((record, progress))
         };
-        Ok(self.store().unfinished_records().await?.into_iter().filter_map(own).collect())
+        Ok(self
+            .store()
+            .unfinished_records()
+            .await?
+            .into_iter()
+            .filter_map(own)
+            .collect())
     }
 
     /// The change with which an action ends early.
-    pub(super) async fn last_change(&self, progress: &mut Progress, record: &Record) -> Result<NextChange> {
+    pub(super) async fn last_change(
+        &self,
+        progress: &mut Progress,
+        record: &Record,
+    ) -> Result<NextChange> {
         if let Action::EraseKey { .. } = progress.action {
-            progress.erasure.get_or_insert_default().skip_next_rows(record);
+            progress
+                .erasure
+                .get_or_insert_default()
+                .skip_next_rows(record);
         }
         let changes = self.ends_of_pauses(&progress.action).await?.into_iter();
-        Ok(NextChange::Each(changes.map(|one| (one, progress.updated_at)).collect()))
+        Ok(NextChange::Each(
+            changes.map(|one| (one, progress.updated_at)).collect(),
+        ))
     }
 
     /// Erases those of the events that have no delivery. Returns how many it has changed, and whether all are erased now.
@@ -391,7 +466,9 @@ impl Admin {
         let mut request = EraseRequest::new(ids);
         request.clears_errors = true;
         let erased: u64 = self.store.retention().erase_payloads(&request).await?;
-        let left: u64 = self.count_events(ids, |event| !is_erased(&event.envelope)).await?;
+        let left: u64 = self
+            .count_events(ids, |event| !is_erased(&event.envelope))
+            .await?;
         Ok((erased, left == 0))
     }
 }

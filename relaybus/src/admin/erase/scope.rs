@@ -45,7 +45,12 @@ pub(super) struct Covered {
 
 impl Admin {
     pub(super) async fn scope_of(&self, action: &Action) -> Result<Scope> {
-        let Action::EraseKey { key, types, discard } = action.clone() else {
+        let Action::EraseKey {
+            key,
+            types,
+            discard,
+        } = action.clone()
+        else {
             return Err(Error::configuration("the action is not an erasure"));
         };
         let mut scope = Scope {
@@ -58,7 +63,9 @@ impl Admin {
             blocked: BTreeSet::new(),
             scanned: 0,
         };
-        scope.erasers.extend(scope.own.iter().map(|one| one.id.clone()));
+        scope
+            .erasers
+            .extend(scope.own.iter().map(|one| one.id.clone()));
         Ok(scope)
     }
 }
@@ -76,7 +83,8 @@ impl Scope {
 
     /// Whether the delivery may be covered. An announcement is covered with the event whose error it quotes.
     pub(super) fn may_cover(&self, delivery: &Delivery) -> bool {
-        (self.has_type(&delivery.event_type) || delivery.event_type == DeadLettered::TYPE) && !self.is_eraser(delivery)
+        (self.has_type(&delivery.event_type) || delivery.event_type == DeadLettered::TYPE)
+            && !self.is_eraser(delivery)
     }
 
     pub(super) fn is_eraser(&self, delivery: &Delivery) -> bool {
@@ -94,30 +102,57 @@ impl Scope {
     }
 
     pub(super) async fn page(&self, admin: &Admin, after: Option<&str>) -> Result<Covered> {
-        let KeyPage { mut events, scanned, next } = admin.key_page(&self.key, after).await?;
+        let KeyPage {
+            mut events,
+            scanned,
+            next,
+        } = admin.key_page(&self.key, after).await?;
         let is_announcement = |event: &StoredEvent| event.envelope.event_type == DeadLettered::TYPE;
-        let needs_cause = |event: &&StoredEvent| event.stored_at > self.until || is_announcement(event) && !self.types.is_empty();
-        let ids = events.iter().filter(needs_cause).filter_map(|event| event.envelope.causation_id.as_deref());
+        let needs_cause = |event: &&StoredEvent| {
+            event.stored_at > self.until || is_announcement(event) && !self.types.is_empty()
+        };
+        let ids = events
+            .iter()
+            .filter(needs_cause)
+            .filter_map(|event| event.envelope.causation_id.as_deref());
         let ids: Vec<EventId> = ids.filter_map(|id| EventId::new(id).ok()).collect();
         let mut causes: Vec<StoredEvent> = Vec::new();
         if !ids.is_empty() {
-            causes = admin.store().events(EventSearch::Ids(&ids), EVENTS_AT_ONCE).await?.items;
+            causes = admin
+                .store()
+                .events(EventSearch::Ids(&ids), EVENTS_AT_ONCE)
+                .await?
+                .items;
         }
         let cause = |event: &StoredEvent| {
             let id: &str = event.envelope.causation_id.as_deref()?;
             causes.iter().find(|cause| cause.envelope.id.as_str() == id)
         };
         let has_type = |event: &StoredEvent| self.has_type(&event.envelope.event_type);
-        events.retain(|event| has_type(event) || is_announcement(event) && cause(event).is_none_or(has_type));
+        events.retain(|event| {
+            has_type(event) || is_announcement(event) && cause(event).is_none_or(has_type)
+        });
         let is_covered = |cause: &StoredEvent| {
-            cause.stored_at <= self.until && cause.envelope.key.as_ref() == Some(&self.key) && has_type(cause)
+            cause.stored_at <= self.until
+                && cause.envelope.key.as_ref() == Some(&self.key)
+                && has_type(cause)
         };
-        let later: Vec<StoredEvent> = events.extract_if(.., |event| event.stored_at > self.until).collect();
-        let has_follow_up: bool = later.iter().any(|event| !is_erased(&event.envelope) && cause(event).is_some_and(is_covered));
+        let later: Vec<StoredEvent> = events
+            .extract_if(.., |event| event.stored_at > self.until)
+            .collect();
+        let has_follow_up: bool = later
+            .iter()
+            .any(|event| !is_erased(&event.envelope) && cause(event).is_some_and(is_covered));
         let mut deliveries: Vec<Delivery> = admin.deliveries_of(&events).await?;
         for eraser in deliveries.extract_if(.., |one| self.is_eraser(one)) {
             events.retain(|event| event.envelope.id != *eraser.id.event_id());
         }
-        Ok(Covered { events, deliveries, has_follow_up, scanned, next })
+        Ok(Covered {
+            events,
+            deliveries,
+            has_follow_up,
+            scanned,
+            next,
+        })
     }
 }

@@ -31,20 +31,31 @@ impl Run<'_> {
         let mut first_expiries: HashMap<String, Timestamp> = HashMap::new();
         loop {
             let mut lines: Vec<Line> = admin.lines_of(&self.scope.key).await?;
-            lines.retain(|line| line.page.next.is_some() || line.page.items.iter().any(|one| self.scope.may_cover(one)));
+            lines.retain(|line| {
+                line.page.next.is_some()
+                    || line.page.items.iter().any(|one| self.scope.may_cover(one))
+            });
             let mut heads: Vec<Delivery> = lines.into_iter().map(|line| line.head).collect();
             let mut changes: Vec<Change> = self.missing_pauses(&heads, since).await?;
             if let Some(id) = outside {
                 heads.extend(admin.located(id).await?);
             }
-            let (now, steady) = (admin.now().await?, Timestamp::EPOCH.after(admin.clock.monotonic()));
+            let (now, steady) = (
+                admin.now().await?,
+                Timestamp::EPOCH.after(admin.clock.monotonic()),
+            );
             let sessions: Vec<Session> = admin.store().sessions(now, steady).await?;
             let mut waits_for: Option<(DeliveryId, Timestamp)> = None;
             for head in heads {
-                let Some(session) = sessions.iter().find(|one| head.session.as_ref() == Some(&one.owner)) else {
+                let Some(session) = sessions
+                    .iter()
+                    .find(|one| head.session.as_ref() == Some(&one.owner))
+                else {
                     continue;
                 };
-                let first: Timestamp = *first_expiries.entry(session.owner.clone()).or_insert(session.expires_at);
+                let first: Timestamp = *first_expiries
+                    .entry(session.owner.clone())
+                    .or_insert(session.expires_at);
                 if now.since(session.expires_at.max(since)) >= GRACE {
                     changes.push(Change::EndSession(session.owner.clone()));
                 } else if now.since(since) >= MAX_WAIT && session.expires_at > first.after(WAIT) {
@@ -56,7 +67,10 @@ impl Run<'_> {
                 waits_for = Some((head.id, since));
             }
             if waits_for.is_some() || !changes.is_empty() {
-                self.save(changes, |_, erasure| erasure.waits_for.clone_from(&waits_for)).await?;
+                self.save(changes, |_, erasure| {
+                    erasure.waits_for.clone_from(&waits_for)
+                })
+                .await?;
             }
             if waits_for.is_none() {
                 return Ok(());
@@ -68,12 +82,18 @@ impl Run<'_> {
     async fn missing_pauses(&self, heads: &[Delivery], since: Timestamp) -> Result<Vec<Change>> {
         let pauses: Vec<Pause> = self.admin.pauses().await?;
         let pause = |head: &Delivery| Pause {
-            target: PauseTarget { handler: head.id.handler().clone(), key: Some(self.scope.key.clone()) },
+            target: PauseTarget {
+                handler: head.id.handler().clone(),
+                key: Some(self.scope.key.clone()),
+            },
             since,
             actor: Pause::ERASURE.to_owned(),
             reason: format!("action {}", self.record.number),
         };
-        let missing = heads.iter().map(pause).filter(|new| pauses.iter().all(|old| old.target != new.target));
+        let missing = heads
+            .iter()
+            .map(pause)
+            .filter(|new| pauses.iter().all(|old| old.target != new.target));
         Ok(missing.map(Change::Pause).collect())
     }
 }
@@ -87,7 +107,10 @@ impl Admin {
             let page: Page<Delivery> = self.store().page(&listing, None, DEFAULT_PAGE).await?;
             if let Some(first) = page.items.first() {
                 let chain = self.store().chain(first).await?;
-                lines.extend(chain.map(|chain| Line { head: chain.first, page }));
+                lines.extend(chain.map(|chain| Line {
+                    head: chain.first,
+                    page,
+                }));
             }
         }
         Ok(lines)
@@ -95,11 +118,15 @@ impl Admin {
 
     /// The changes that end the pauses of an erasure. Only one with `discard` has any.
     pub(super) async fn ends_of_pauses(&self, action: &Action) -> Result<Vec<Change>> {
-        let Action::EraseKey { key, discard: true, .. } = action else {
+        let Action::EraseKey {
+            key, discard: true, ..
+        } = action
+        else {
             return Ok(Vec::new());
         };
         let pauses = self.pauses().await?.into_iter();
-        let own = pauses.filter(|pause| pause.is_of_erasure() && pause.target.key.as_ref() == Some(key));
+        let own =
+            pauses.filter(|pause| pause.is_of_erasure() && pause.target.key.as_ref() == Some(key));
         Ok(own.map(|pause| Change::EndPause(pause.target)).collect())
     }
 }

@@ -48,7 +48,12 @@ impl Work {
     }
 
     /// Adds the covered timers of one page, and returns the cursor of the next.
-    pub(super) async fn add_timers(&mut self, admin: &Admin, scope: &Scope, after: Option<&str>) -> Result<Option<String>> {
+    pub(super) async fn add_timers(
+        &mut self,
+        admin: &Admin,
+        scope: &Scope,
+        after: Option<&str>,
+    ) -> Result<Option<String>> {
         let page = admin.timers(after, DEFAULT_PAGE).await?;
         for timer in page.items {
             if let Some(event_type) = timer.event_type
@@ -76,7 +81,10 @@ impl Work {
                 _ => (&mut self.pending, Kind::Pending(handler)),
             };
             *count += 1;
-            *self.kinds.entry((delivery.event_type.clone(), kind)).or_default() += 1;
+            *self
+                .kinds
+                .entry((delivery.event_type.clone(), kind))
+                .or_default() += 1;
             self.announcements += u64::from(delivery.event_type == DeadLettered::TYPE);
             self.can_finish |= scope.can_finish(delivery);
             if delivery.session.is_some() && delivery.key.is_none() {
@@ -89,12 +97,19 @@ impl Work {
     pub(super) fn names(&self) -> String {
         let names = self.kinds.iter().map(|((event_type, kind), count)| {
             let (one, many, handler) = match kind {
-                Kind::Pending(handler) => ("unfinished delivery", "unfinished deliveries", Some(handler)),
+                Kind::Pending(handler) => (
+                    "unfinished delivery",
+                    "unfinished deliveries",
+                    Some(handler),
+                ),
                 Kind::Dead(handler) => ("dead letter", "dead letters", Some(handler)),
                 Kind::Timer => ("timer", "timers", None),
             };
             let handler: String = handler.map(|id| format!(" for `{id}`")).unwrap_or_default();
-            format!("{} of `{event_type}`{handler}", counted(Count::Exact(*count), one, many))
+            format!(
+                "{} of `{event_type}`{handler}",
+                counted(Count::Exact(*count), one, many)
+            )
         });
         Vec::from_iter(names).join(", ")
     }
@@ -115,24 +130,42 @@ impl Admin {
         (plan.count, plan.summary) = (None, format!("The data of the key {}", scope.key));
         if self.must_yield(&mut scope).await? {
             // The handler plans again after each postponement, so this must not scan.
-            plan.notes.push("other handlers still have work on the key, so the erasure postpones this handler".to_owned());
+            plan.notes.push(
+                "other handlers still have work on the key, so the erasure postpones this handler"
+                    .to_owned(),
+            );
             return Ok(());
         }
         let (work, is_complete): (Work, bool) = self.count_for_plan(&scope).await?;
-        let count = if is_complete { Count::Exact } else { Count::AtLeast };
+        let count = if is_complete {
+            Count::Exact
+        } else {
+            Count::AtLeast
+        };
         plan.summary += &format!(
             ": {}, {} and {}",
             counted(count(work.events.values().sum()), "event", "events"),
-            counted(count(work.pending + work.dead), "unfinished or dead delivery", "unfinished or dead deliveries"),
+            counted(
+                count(work.pending + work.dead),
+                "unfinished or dead delivery",
+                "unfinished or dead deliveries"
+            ),
             counted(count(work.timers.len() as u64), "timer", "timers")
         );
-        let types = work.events.iter().map(|(name, count)| format!("{} of {name}", number(*count)));
+        let types = work
+            .events
+            .iter()
+            .map(|(name, count)| format!("{} of {name}", number(*count)));
         plan.notes.extend(types);
         if !is_complete {
             plan.notes.push("the count is incomplete: the erasure counts again, and stops if it finds more unfinished work".to_owned());
         }
         plan.notes.push("ids, types and the key remain until the events are purged, and the audit log keeps the key".to_owned());
-        let has_types: &str = if scope.types.is_empty() { "" } else { " and one of these types" };
+        let has_types: &str = if scope.types.is_empty() {
+            ""
+        } else {
+            " and one of these types"
+        };
         plan.warnings.push(match work.total() {
             1.. if scope.discard => {
                 plan.deletes = work.total();
@@ -153,7 +186,10 @@ impl Admin {
     async fn count_for_plan(&self, scope: &Scope) -> Result<(Work, bool)> {
         let deadline: Duration = self.clock.monotonic() + COUNTING;
         let (mut work, mut after): (Work, Option<String>) = Default::default();
-        while let Some(next) = work.add_timers(self, scope, after.take().as_deref()).await? {
+        while let Some(next) = work
+            .add_timers(self, scope, after.take().as_deref())
+            .await?
+        {
             if self.clock.monotonic() >= deadline {
                 return Ok((work, false));
             }

@@ -101,7 +101,11 @@ impl AdminStore for MemoryParts {
         self.answer(move |state| state.search(search, limit))
     }
 
-    fn ids_of_key<'a>(&'a self, key: &'a OrderingKey, after: Option<&'a str>) -> Answer<'a, Page<EventId>> {
+    fn ids_of_key<'a>(
+        &'a self,
+        key: &'a OrderingKey,
+        after: Option<&'a str>,
+    ) -> Answer<'a, Page<EventId>> {
         self.answer(move |state| state.ids_of_key(key, after))
     }
 

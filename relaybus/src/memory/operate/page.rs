@@ -9,7 +9,8 @@ use crate::memory::admin::public_status;
 use crate::memory::state::{self, EventRow, Place, State, Status};
 use crate::store::DeliveryId;
 use crate::store::operate::{
-    DeadRange, Delivery, ErrorId, EventSearch, KEY_MATCHES, Listing, Page, StoredEvent, invalid_cursor,
+    DeadRange, Delivery, ErrorId, EventSearch, KEY_MATCHES, Listing, Page, StoredEvent,
+    invalid_cursor,
 };
 
 /// What a list is sorted by.
@@ -48,9 +49,21 @@ impl State {
         page_of(ranked, after, limit, |place| self.show(place))
     }
 
-    pub(super) fn ids_of_key(&self, key: &OrderingKey, after: Option<&str>) -> Result<Page<EventId>> {
-        let own = self.events.iter().filter(|(_, row)| row.event.key.as_ref() == Some(key));
-        page_of(own.map(|(at, row)| ([0, 0, -at], row)), after, KEY_MATCHES, |row| Some(row.event.id.clone()))
+    pub(super) fn ids_of_key(
+        &self,
+        key: &OrderingKey,
+        after: Option<&str>,
+    ) -> Result<Page<EventId>> {
+        let own = self
+            .events
+            .iter()
+            .filter(|(_, row)| row.event.key.as_ref() == Some(key));
+        page_of(
+            own.map(|(at, row)| ([0, 0, -at], row)),
+            after,
+            KEY_MATCHES,
+            |row| Some(row.event.id.clone()),
+        )
     }
 
     pub(super) fn search(

@@ -151,9 +151,16 @@ impl State {
     }
 
     fn resume(&mut self, target: &PauseTarget, change: &Change) -> bool {
-        let was_limited = change.ends_rate_limits_of().is_some_and(|handler| self.rate_limits.end(handler));
-        let may_end = |pause: &Pause| change.only_pause_of().is_none_or(|actor| pause.actor == actor);
-        let was_paused = self.pauses.get(target).is_some_and(may_end) && self.pauses.remove(target).is_some();
+        let was_limited = change
+            .ends_rate_limits_of()
+            .is_some_and(|handler| self.rate_limits.end(handler));
+        let may_end = |pause: &Pause| {
+            change
+                .only_pause_of()
+                .is_none_or(|actor| pause.actor == actor)
+        };
+        let was_paused =
+            self.pauses.get(target).is_some_and(may_end) && self.pauses.remove(target).is_some();
         self.paused = self.pauses.keys().cloned().collect();
         was_limited || was_paused
     }

@@ -38,8 +38,8 @@ pub(crate) use error_id::pattern_of;
 #[doc(hidden)]
 pub use queries::invalid_cursor;
 pub use queries::{
-    DeadGroup, DeadRange, EventSearch, KEY_MATCHES, KEY_WINDOW, Listing, Page, Pause, PauseTarget, Queue,
-    Session,
+    DeadGroup, DeadRange, EventSearch, KEY_MATCHES, KEY_WINDOW, Listing, Page, Pause, PauseTarget,
+    Queue, Session,
 };
 pub use reports::{Existing, Report, ReportKind};
 pub use step::{Change, Record, Step};
@@ -205,7 +205,11 @@ pub trait AdminStore: Send + Sync {
 
     /// Examines the next [`KEY_WINDOW`] events in the order of [`EventSearch::Newest`], and returns the ids of those that
     /// have the ordering key `key`, including delayed ones. It stops after [`KEY_MATCHES`] ids, and the next page continues there.
-    fn ids_of_key<'a>(&'a self, key: &'a OrderingKey, after: Option<&'a str>) -> Answer<'a, Page<EventId>>;
+    fn ids_of_key<'a>(
+        &'a self,
+        key: &'a OrderingKey,
+        after: Option<&'a str>,
+    ) -> Answer<'a, Page<EventId>>;
 
     /// Returns whether the database has the table of timers, even if this store was opened without them. If so, the store
     /// must be able to list and cancel them. The default returns `false`, and leaves it to the store's capabilities.

@@ -23,12 +23,23 @@ struct AccountClosed {
 }
 
 fn closed() -> AccountClosed {
-    AccountClosed { buyer: "gone".to_owned(), email: "gone-secret".to_owned() }
+    AccountClosed {
+        buyer: "gone".to_owned(),
+        email: "gone-secret".to_owned(),
+    }
 }
 
 /// A handler that runs `action`, and counts its postponements.
-fn eraser(id: &'static str, store: &AnyStore, action: Action, postponed: &Arc<AtomicUsize>) -> Handler {
-    let (bus, postponed): (RelayBus, _) = (RelayBus::builder(store.clone()).build().unwrap(), postponed.clone());
+fn eraser(
+    id: &'static str,
+    store: &AnyStore,
+    action: Action,
+    postponed: &Arc<AtomicUsize>,
+) -> Handler {
+    let (bus, postponed): (RelayBus, _) = (
+        RelayBus::builder(store.clone()).build().unwrap(),
+        postponed.clone(),
+    );
     Handler::new(id, move |_: Envelope<AccountClosed>, _| {
         let (bus, action, postponed) = (bus.clone(), action.clone(), postponed.clone());
         async move {
@@ -37,16 +48,21 @@ fn eraser(id: &'static str, store: &AnyStore, action: Action, postponed: &Arc<At
                     postponed.fetch_add(1, SeqCst);
                     Err(error)
                 }
-                result => result.map(drop).map_err(|error| Error::non_retryable(error.to_string())),
+                result => result
+                    .map(drop)
+                    .map_err(|error| Error::non_retryable(error.to_string())),
             }
         }
     })
 }
 
 /// Even with `discard`, the erasure lets the CRM's deletion finish.
-pub(crate) async fn two_handlers_erase_their_key_after_another_has_finished(database: &TestDatabase) {
+pub(crate) async fn two_handlers_erase_their_key_after_another_has_finished(
+    database: &TestDatabase,
+) {
     let (store, postponed): (AnyStore, Arc<AtomicUsize>) = (store(database).await, Arc::default());
-    let (gate, deleted): (Arc<Semaphore>, Arc<AtomicUsize>) = (Arc::new(Semaphore::new(0)), Arc::default());
+    let (gate, deleted): (Arc<Semaphore>, Arc<AtomicUsize>) =
+        (Arc::new(Semaphore::new(0)), Arc::default());
     let shared = (gate.clone(), deleted.clone());
     let crm = Handler::new("crm", move |event: Envelope<AccountClosed>, _| {
         let (gate, deleted) = shared.clone();
@@ -58,37 +74,82 @@ pub(crate) async fn two_handlers_erase_their_key_after_another_has_finished(data
     let bus = RelayBus::builder(store.clone())
         .dispatcher(quick())
         .handler(crm)
-        .handler(eraser("privacy", &store, Action::erase_key(key("gone")), &postponed))
-        .handler(eraser("legal", &store, Action::erase_key(key("gone")).discard_work(), &postponed));
+        .handler(eraser(
+            "privacy",
+            &store,
+            Action::erase_key(key("gone")),
+            &postponed,
+        ))
+        .handler(eraser(
+            "legal",
+            &store,
+            Action::erase_key(key("gone")).discard_work(),
+            &postponed,
+        ));
     let bus: RelayBus = bus.build().unwrap();
     start(&bus).await.unwrap();
     bus.until_idle().await.unwrap();
-    bus.publish_detached(hook("gone", "gone-secret")).await.unwrap();
+    bus.publish_detached(hook("gone", "gone-secret"))
+        .await
+        .unwrap();
     bus.publish_detached(closed()).await.unwrap();
-    until("both wait for the CRM", async || postponed.load(SeqCst) >= 4).await;
-    assert!(bus.admin().pauses().await.unwrap().is_empty() && bus.admin().actions(None, 1).await.unwrap().is_empty());
+    until("both wait for the CRM", async || {
+        postponed.load(SeqCst) >= 4
+    })
+    .await;
+    assert!(
+        bus.admin().pauses().await.unwrap().is_empty()
+            && bus.admin().actions(None, 1).await.unwrap().is_empty()
+    );
     gate.close();
-    until("every event is erased", async || timeline(&bus, "gone").await.events.iter().all(|one| one.is_erased)).await;
+    until("every event is erased", async || {
+        timeline(&bus, "gone")
+            .await
+            .events
+            .iter()
+            .all(|one| one.is_erased)
+    })
+    .await;
     assert!(!database.dump().await.contains("gone-secret"));
-    assert!(timeline(&bus, "gone").await.events.iter().all(|one| one.event.removed.is_empty()));
+    assert!(
+        timeline(&bus, "gone")
+            .await
+            .events
+            .iter()
+            .all(|one| one.event.removed.is_empty())
+    );
     assert_eq!(deleted.load(SeqCst), 1);
     bus.stop().await.unwrap();
 }
 
-pub(crate) async fn a_handler_deletes_work_that_cannot_finish_only_on_request(database: &TestDatabase) {
+pub(crate) async fn a_handler_deletes_work_that_cannot_finish_only_on_request(
+    database: &TestDatabase,
+) {
     let (store, postponed): (AnyStore, Arc<AtomicUsize>) = (store(database).await, Arc::default());
     let bus_with = |action: Action| -> RelayBus {
-        let hooks = Handler::new("hooks", |event: Envelope<HookDue>, _| async move { Err::<(), _>(Error::non_retryable(event.payload.text)) });
-        let bus = RelayBus::builder(store.clone()).handler(hooks).handler(eraser("privacy", &store, action, &postponed));
+        let hooks = Handler::new("hooks", |event: Envelope<HookDue>, _| async move {
+            Err::<(), _>(Error::non_retryable(event.payload.text))
+        });
+        let bus = RelayBus::builder(store.clone())
+            .handler(hooks)
+            .handler(eraser("privacy", &store, action, &postponed));
         bus.build().unwrap()
     };
     let bus: RelayBus = bus_with(Action::erase_key(key("gone")));
     for _ in 0..2 {
-        bus.publish_detached(hook("gone", "gone-secret")).await.unwrap();
+        bus.publish_detached(hook("gone", "gone-secret"))
+            .await
+            .unwrap();
     }
-    bus.publish_detached(reminder("gone", "gone-secret")).delay("1h").timer("t").await.unwrap();
+    bus.publish_detached(reminder("gone", "gone-secret"))
+        .delay("1h")
+        .timer("t")
+        .await
+        .unwrap();
     bus.drain().await.unwrap();
-    bus.publish_all_detached((0..2).map(|_| closed()).collect::<EventBatch>()).await.unwrap();
+    bus.publish_all_detached((0..2).map(|_| closed()).collect::<EventBatch>())
+        .await
+        .unwrap();
     until("the handler has failed", async || {
         bus.drain().await.unwrap();
         bus.statistics().await.unwrap().dead == 2
@@ -98,34 +159,65 @@ pub(crate) async fn a_handler_deletes_work_that_cannot_finish_only_on_request(da
     let error: &str = &events[1].deliveries[0].error.as_ref().unwrap().message;
     let work = "1 unfinished delivery of `account.closed.v1` for `privacy`, 1 unfinished delivery of `hook.due.v1` for `hooks`, \
         1 dead letter of `hook.due.v1` for `hooks`, 1 timer of `reminder.v1`";
-    assert!(error.contains(work) && events.iter().all(|one| !one.is_erased), "{error}");
+    assert!(
+        error.contains(work) && events.iter().all(|one| !one.is_erased),
+        "{error}"
+    );
 
     let bus: RelayBus = bus_with(Action::erase_key(key("gone")).discard_work());
-    bus.requeue(&[events[1].deliveries[0].id.clone()]).await.unwrap();
+    bus.requeue(&[events[1].deliveries[0].id.clone()])
+        .await
+        .unwrap();
     bus.drain().await.unwrap();
     assert!(!database.dump().await.contains("gone-secret"));
-    let outcome: String = bus.admin().actions(None, 1).await.unwrap().remove(0).outcome;
-    assert!(outcome.starts_with("3 events erased, 3 deliveries deleted and 1 timer cancelled"), "{outcome}");
+    let outcome: String = bus
+        .admin()
+        .actions(None, 1)
+        .await
+        .unwrap()
+        .remove(0)
+        .outcome;
+    assert!(
+        outcome.starts_with("3 events erased, 3 deliveries deleted and 1 timer cancelled"),
+        "{outcome}"
+    );
 }
 
 /// The first bus fails after its erasure, and a second one completes the delivery without knowing of that.
-pub(crate) async fn a_purge_erases_the_event_that_an_erasing_handler_has_left(database: &TestDatabase) {
+pub(crate) async fn a_purge_erases_the_event_that_an_erasing_handler_has_left(
+    database: &TestDatabase,
+) {
     let store: AnyStore = store(database).await;
     let admin = relaybus::admin::Admin::over(store.clone());
     let first = Handler::new("privacy", move |_: Envelope<AccountClosed>, _| {
         let admin = admin.clone();
         async move {
-            admin.act(admin.plan(Action::erase_key(key("gone"))).await?, &Actor::new("privacy"), "").await?;
+            admin
+                .act(
+                    admin.plan(Action::erase_key(key("gone"))).await?,
+                    &Actor::new("privacy"),
+                    "",
+                )
+                .await?;
             Result::<()>::Err(Error::postponed(std::time::Duration::ZERO))
         }
     });
-    let first: RelayBus = RelayBus::builder(store.clone()).handler(first).build().unwrap();
+    let first: RelayBus = RelayBus::builder(store.clone())
+        .handler(first)
+        .build()
+        .unwrap();
     first.publish_detached(closed()).await.unwrap();
     first.run_once().await.unwrap();
-    let second = RelayBus::builder(store).handler(Handler::new("privacy", |_: Envelope<AccountClosed>, _| async {}));
+    let second = RelayBus::builder(store).handler(Handler::new(
+        "privacy",
+        |_: Envelope<AccountClosed>, _| async {},
+    ));
     let second: RelayBus = second.build().unwrap();
     second.purge_expired().await.unwrap();
-    until("the delivery is done", async || second.drain().await.unwrap() == 1).await;
+    until("the delivery is done", async || {
+        second.drain().await.unwrap() == 1
+    })
+    .await;
     assert!(database.dump().await.contains("gone-secret"));
     second.purge_expired().await.unwrap();
     assert!(!database.dump().await.contains("gone-secret"));
@@ -139,22 +231,45 @@ async fn in_batches(events: &[AccountClosed], bus: relaybus::State<RelayBus>) ->
     Ok(())
 }
 
-#[relaybus::consumer(AccountClosed, id = "in-transaction", transactional, attempts = 1)]
+#[relaybus::consumer(
+    AccountClosed,
+    id = "in-transaction",
+    transactional,
+    retry(attempts = 1)
+)]
 async fn in_transaction(event: &AccountClosed, bus: relaybus::State<RelayBus>) -> Result {
-    try_act(&bus, Action::erase_key(key(&event.buyer))).await.map(drop)
+    try_act(&bus, Action::erase_key(key(&event.buyer)))
+        .await
+        .map(drop)
 }
 
-pub(crate) async fn a_batch_handler_erases_its_keys_and_a_transactional_one_is_rejected(database: &TestDatabase) {
-    let bus: RelayBus = RelayBus::builder(store(database).await).handlers(relaybus::handlers![in_batches]).build().unwrap();
-    let of = |buyer: &str| AccountClosed { buyer: buyer.to_owned(), ..closed() };
-    bus.publish_all_detached(["a", "b", "c"].map(of).into_iter().collect::<EventBatch>()).await.unwrap();
+pub(crate) async fn a_batch_handler_erases_its_keys_and_a_transactional_one_is_rejected(
+    database: &TestDatabase,
+) {
+    let bus: RelayBus = RelayBus::builder(store(database).await)
+        .handlers(relaybus::handlers![in_batches])
+        .build()
+        .unwrap();
+    let of = |buyer: &str| AccountClosed {
+        buyer: buyer.to_owned(),
+        ..closed()
+    };
+    bus.publish_all_detached(["a", "b", "c"].map(of).into_iter().collect::<EventBatch>())
+        .await
+        .unwrap();
     assert_eq!(bus.drain().await.unwrap(), 3);
     assert!(!database.dump().await.contains("gone-secret"));
 
-    let bus: RelayBus = RelayBus::builder(store(database).await).handlers(relaybus::handlers![in_transaction]).build().unwrap();
+    let bus: RelayBus = RelayBus::builder(store(database).await)
+        .handlers(relaybus::handlers![in_transaction])
+        .build()
+        .unwrap();
     bus.publish_detached(closed()).await.unwrap();
     bus.drain().await.unwrap();
     let events = timeline(&bus, "gone").await.events;
-    let mut errors = events[0].deliveries.iter().filter_map(|one| one.error.as_ref());
+    let mut errors = events[0]
+        .deliveries
+        .iter()
+        .filter_map(|one| one.error.as_ref());
     assert!(errors.any(|error| error.message.contains("without `transactional`")));
 }

@@ -197,7 +197,9 @@ pub(crate) async fn an_erasure_survives_kills_beside_a_publisher_of_its_key(
         );
         let (earlier, plan) = (
             admin.actions(None, 1).await.unwrap().pop(),
-            admin.plan(Action::erase_key(key("gone")).discard_work()).await,
+            admin
+                .plan(Action::erase_key(key("gone")).discard_work())
+                .await,
         );
         let mut erasing = pin!(async {
             match earlier {
@@ -280,7 +282,10 @@ pub(crate) async fn an_erasure_waits_for_a_running_attempt_and_starts_no_followe
         .await;
         may_end.notify_one();
     };
-    let (record, ()) = tokio::join!(act(&bus, Action::erase_key(key("gone")).discard_work()), ends_the_attempt);
+    let (record, ()) = tokio::join!(
+        act(&bus, Action::erase_key(key("gone")).discard_work()),
+        ends_the_attempt
+    );
     assert!(
         record.outcome.contains("700 deliveries") || record.outcome.contains("701 deliveries"),
         "{record:?}"

@@ -18,7 +18,9 @@ use relaybus_tests::database::TestDatabase;
 use relaybus_tests::deployment::start;
 
 use super::erasure::timeline;
-use super::{HookDue, Reminder, argument, hook, key, parents_store, quick, reminder, store, try_act};
+use super::{
+    HookDue, Reminder, argument, hook, key, parents_store, quick, reminder, store, try_act,
+};
 use crate::checks::until;
 use crate::processes::journal;
 
@@ -35,24 +37,37 @@ fn worker(store: AnyStore, path: &Path) -> RelayBus {
     let api: RelayBus = RelayBus::builder(store.clone()).build().unwrap();
     let (calls, publisher) = (journal.clone(), api.clone());
     let hooks = Handler::new("hooks", move |event: Envelope<HookDue>, _| {
-        let (journal, bus, HookDue { customer, text }) = (calls.clone(), publisher.clone(), event.payload);
+        let (journal, bus, HookDue { customer, text }) =
+            (calls.clone(), publisher.clone(), event.payload);
         async move {
             sleep(if text.ends_with("slow") { 300 } else { 5 }).await;
             journal.write(&format_args!("hooks {customer} {text}"));
             match text.rsplit(' ').next() {
                 Some("dead") => Err(Error::non_retryable(text)),
-                Some("slow" | "follow") => bus.publish_detached(reminder(&customer, &text)).await.map(drop),
+                Some("slow" | "follow") => bus
+                    .publish_detached(reminder(&customer, &text))
+                    .await
+                    .map(drop),
                 _ => Ok(()),
             }
         }
     });
     let reminders = Handler::new("reminders", move |event: Envelope<Reminder>, _| {
         let (bus, name) = (api.clone(), event.payload.customer.clone());
-        async move { bus.publish_detached(event.payload).delay("200ms").timer(name).await.map(drop) }
+        async move {
+            bus.publish_detached(event.payload)
+                .delay("200ms")
+                .timer(name)
+                .await
+                .map(drop)
+        }
     });
     let calls: Arc<Journal> = journal.clone();
     let throttled = Handler::new("throttled", move |event: Envelope<HookDue>, _| {
-        calls.write(&format_args!("throttled {} {}", event.payload.customer, event.payload.text));
+        calls.write(&format_args!(
+            "throttled {} {}",
+            event.payload.customer, event.payload.text
+        ));
         async {}
     });
     let alerts = Handler::new("alerts", move |event: Envelope<DeadLettered>, _| {
@@ -72,11 +87,15 @@ pub(crate) async fn erasures_leave_no_trace_and_cost_other_keys_nothing(database
     if let Some((store, path)) = parents_store().await {
         let bus: RelayBus = worker(store, path.as_ref());
         start(&bus).await.unwrap();
-        return std::future::pending().await;
+        // The input ends if the test is killed.
+        return drop(
+            tokio::task::spawn_blocking(|| std::io::read_to_string(std::io::stdin())).await,
+        );
     }
     let bus: RelayBus = worker(store(database).await, &journal(database));
     bus.drain().await.unwrap();
-    for seed in 0..std::env::var("RELAYBUS_ERASURE_SEEDS").map_or(1, |count| count.parse().unwrap()) {
+    for seed in 0..std::env::var("RELAYBUS_ERASURE_SEEDS").map_or(1, |count| count.parse().unwrap())
+    {
         println!("seed {seed}");
         run(database, &bus, seed).await;
     }
@@ -84,13 +103,25 @@ pub(crate) async fn erasures_leave_no_trace_and_cost_other_keys_nothing(database
 
 async fn run(database: &TestDatabase, bus: &RelayBus, seed: u64) {
     let (mut random, path) = (fastrand::Rng::with_seed(seed), journal(database));
-    let spawn = || ChildProcess::spawn(&mut capped(2_048, &argument(database, path.display())).unwrap()).unwrap();
+    let spawn = || {
+        ChildProcess::spawn(&mut capped(2_048, &argument(database, path.display())).unwrap())
+            .unwrap()
+    };
     let (mut process, begun): (ChildProcess, AtomicUsize) = (spawn(), AtomicUsize::new(0));
     let (kept, dead) = (format!("kept{seed}"), format!("dead{seed}"));
-    bus.publish_detached(reminder(&kept, "kept")).delay("1h").timer(&kept).await.unwrap();
-    bus.publish_detached(hook(&dead, format!("{dead} dead"))).await.unwrap();
+    bus.publish_detached(reminder(&kept, "kept"))
+        .delay("1h")
+        .timer(&kept)
+        .await
+        .unwrap();
+    bus.publish_detached(hook(&dead, format!("{dead} dead")))
+        .await
+        .unwrap();
     let mut expected: BTreeSet<String> = BTreeSet::from([format!("alerts {dead}")]);
-    until("the worker runs", async || lines(&path).contains(&format!("hooks {dead} {dead} dead"))).await;
+    until("the worker runs", async || {
+        lines(&path).contains(&format!("hooks {dead} {dead} dead"))
+    })
+    .await;
 
     // A key's publisher goes on during the erasure, without the marker. It holds the lock while it publishes.
     let (mut chance, lock) = (random.fork(), tokio::sync::Mutex::new(()));
@@ -101,14 +132,27 @@ async fn run(database: &TestDatabase, bus: &RelayBus, seed: u64) {
             if erasing == KEYS {
                 break;
             }
-            let kind: &str = chance.choice(["plain", "plain", "plain", "follow", "follow", "slow", "dead"]).unwrap();
-            bus.publish_detached(hook(&format!("gone{seed}-{erasing}"), format!("gone-secret{seed}-{erasing} {kind}"))).await.unwrap();
+            let kind: &str = chance
+                .choice([
+                    "plain", "plain", "plain", "follow", "follow", "slow", "dead",
+                ])
+                .unwrap();
+            bus.publish_detached(hook(
+                &format!("gone{seed}-{erasing}"),
+                format!("gone-secret{seed}-{erasing} {kind}"),
+            ))
+            .await
+            .unwrap();
             if number < 60 && erasing > 0 && chance.bool() {
-                bus.publish_detached(hook(&format!("gone{seed}-{}", erasing - 1), "later")).await.unwrap();
+                bus.publish_detached(hook(&format!("gone{seed}-{}", erasing - 1), "later"))
+                    .await
+                    .unwrap();
             }
             if number % 4 == 0 {
                 bus.publish_detached(hook(&kept, number)).await.unwrap();
-                expected.extend(["hooks", "throttled"].map(|handler| format!("{handler} {kept} {number}")));
+                expected.extend(
+                    ["hooks", "throttled"].map(|handler| format!("{handler} {kept} {number}")),
+                );
             }
             drop(guard);
             sleep(chance.u64(20..100)).await;
@@ -123,25 +167,58 @@ async fn run(database: &TestDatabase, bus: &RelayBus, seed: u64) {
             if random.bool() {
                 drop(std::mem::replace(&mut process, spawn()));
             }
-            let action: Action = Action::erase_key(key(&format!("gone{seed}-{index}"))).discard_work();
+            let action: Action =
+                Action::erase_key(key(&format!("gone{seed}-{index}"))).discard_work();
             // The first calls are cancelled at a random moment.
-            for limit in [random.u64(5..100), random.u64(5..500)].into_iter().chain(std::iter::repeat(600_000)) {
-                match tokio::time::timeout(Duration::from_millis(limit), try_act(bus, action.clone())).await {
+            for limit in [random.u64(5..100), random.u64(5..500)]
+                .into_iter()
+                .chain(std::iter::repeat(600_000))
+            {
+                match tokio::time::timeout(
+                    Duration::from_millis(limit),
+                    try_act(bus, action.clone()),
+                )
+                .await
+                {
                     Ok(Ok(_)) => break,
-                    Ok(Err(error)) => assert!(error.to_string().contains("than its plan showed"), "{error}"),
+                    Ok(Err(error)) => assert!(
+                        error.to_string().contains("than its plan showed"),
+                        "{error}"
+                    ),
                     Err(_) => {}
                 }
             }
-            assert!(!database.dump().await.contains(&format!("gone-secret{seed}-{index}")), "key {index}");
+            assert!(
+                !database
+                    .dump()
+                    .await
+                    .contains(&format!("gone-secret{seed}-{index}")),
+                "key {index}"
+            );
         }
     };
     tokio::join!(publisher, eraser);
 
-    until("the other keys are handled", async || expected.is_subset(&lines(&path).into_iter().collect())).await;
+    until("the other keys are handled", async || {
+        expected.is_subset(&lines(&path).into_iter().collect())
+    })
+    .await;
     assert!(!database.dump().await.contains("gone-secret"));
     let (kept, dead) = (timeline(bus, &kept).await, timeline(bus, &dead).await);
-    assert!(kept.events.iter().chain(&dead.events).all(|one| !one.is_erased && one.event.removed.is_empty()));
+    assert!(
+        kept.events
+            .iter()
+            .chain(&dead.events)
+            .all(|one| !one.is_erased && one.event.removed.is_empty())
+    );
     assert_eq!((kept.timers.len(), dead.events.len()), (1, 2));
     assert_eq!(bus.admin().pauses().await.unwrap(), []);
-    assert!(bus.admin().actions(None, 100).await.unwrap().iter().all(|record| record.is_finished));
+    assert!(
+        bus.admin()
+            .actions(None, 100)
+            .await
+            .unwrap()
+            .iter()
+            .all(|record| record.is_finished)
+    );
 }

@@ -43,7 +43,10 @@ struct Reminder {
 }
 
 fn reminder(customer: &str, text: &str) -> Reminder {
-    Reminder { customer: customer.to_owned(), text: text.to_owned() }
+    Reminder {
+        customer: customer.to_owned(),
+        text: text.to_owned(),
+    }
 }
 
 /// Lets a worker notice pauses and timers soon.
