@@ -350,6 +350,7 @@ pub(crate) async fn the_claim_of_a_killed_worker_does_not_block_an_erasure(
         return std::future::pending().await;
     }
     let bus: RelayBus = plain(store(database).await);
+    bus.drain().await.unwrap();
     publish_many(&bus, "gone", 3).await;
     assert!(
         !capped(2_048, &argument(database, ""))
