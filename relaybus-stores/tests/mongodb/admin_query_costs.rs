@@ -115,6 +115,15 @@ async fn pages(store: &MongoStore) {
             .collect();
         assert_eq!(ids.len(), 170, "{what}");
     }
+    let hot: OrderingKey = OrderingKey::new("hot").unwrap();
+    let after: Option<String> = admin.ids_of_key(&hot, None).await.unwrap().next;
+    let ids = reads(
+        store,
+        "ids of a key",
+        1_200,
+        admin.ids_of_key(&hot, after.as_deref()),
+    );
+    assert_eq!(ids.await.items.len(), 100);
     let next = admin
         .events(EventSearch::Newest(None), 102)
         .await

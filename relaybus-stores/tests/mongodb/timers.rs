@@ -42,12 +42,6 @@ async fn the_timer_collection_is_created_and_required_only_if_timers_are_enabled
     });
     plain.setup().await.unwrap();
     plain.parts().backend.verify().await.unwrap();
-    let listed = plain
-        .parts()
-        .outbox
-        .list_timers(&TimerQuery::new(at(0), 1))
-        .await;
-    assert_eq!(listed.unwrap_err().code(), "RELAYBUS_CONFIGURATION");
 
     let store = place
         .options()

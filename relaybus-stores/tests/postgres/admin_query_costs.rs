@@ -207,6 +207,19 @@ impl Crowd {
         let reports = admin.reports(ReportKind::Minute, at(-86_400)..at(0), PAGE);
         assert_eq!(reports.await.unwrap().len(), PAGE);
         self.took("events, records, reports", 100, 60).await;
+        let admin = self.desk.admin();
+        let (hot, mut after) = (OrderingKey::new("hot").unwrap(), None::<String>);
+        loop {
+            let page = admin.ids_of_key(&hot, after.as_deref()).await.unwrap();
+            after = page.next;
+            if !page.items.is_empty() {
+                break;
+            }
+        }
+        self.reading().await;
+        let ids = self.desk.admin().ids_of_key(&hot, after.as_deref()).await;
+        assert_eq!(ids.unwrap().items.len(), 100);
+        self.took("ids of a key", 120, 60).await;
     }
 
     async fn steps(&mut self) {

@@ -202,6 +202,20 @@ impl Crowd {
             let page = self.within(A_PAGE, "events", admin.events(search, PAGE));
             assert_eq!(page.await.unwrap().items.len(), PAGE);
         }
+        let (hot, mut after) = (OrderingKey::new("hot").unwrap(), None::<String>);
+        loop {
+            let page = admin.ids_of_key(&hot, after.as_deref()).await.unwrap();
+            after = page.next;
+            if !page.items.is_empty() {
+                break;
+            }
+        }
+        let ids = self.within(
+            A_PAGE,
+            "ids of a key",
+            admin.ids_of_key(&hot, after.as_deref()),
+        );
+        assert_eq!(ids.await.unwrap().items.len(), 100);
         let records = self.within(A_PAGE, "records", admin.records(None, PAGE));
         assert_eq!(records.await.unwrap().len(), PAGE);
         let reports = admin.reports(ReportKind::Minute, Timestamp::EPOCH..Timestamp::MAX, PAGE);

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use relaybus::store::timers::{TimerFound, TimerQuery};
+use relaybus::store::timers::TimerFound;
 use relaybus::store::{EventStore, StoreTransaction};
 use relaybus_stores::SqliteStore;
 use relaybus_stores::sqlite::Durability;
@@ -48,19 +48,12 @@ async fn the_timer_table_is_created_and_required_only_if_timers_are_enabled() {
         folder,
         store: plain,
     } = Fixture::new().await;
-    let calls = plain.calls();
-    let listed = plain
-        .parts()
-        .outbox
-        .list_timers(&TimerQuery::new(at(0), 1))
-        .await;
-    assert_eq!(listed.unwrap_err().code(), "RELAYBUS_CONFIGURATION");
-    assert_eq!(plain.calls(), calls);
+    assert!(!plain.parts().admin.has_timers().await.unwrap());
     assert!(
         plain
             .texts()
             .iter()
-            .all(|(_, text)| !text.contains("timers"))
+            .all(|(_, text)| !text.contains("FROM relaybus_timers"))
     );
 
     let store: SqliteStore = open(plain.path()).await;

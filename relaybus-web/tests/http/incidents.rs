@@ -152,14 +152,20 @@ async fn the_overview_reports_retrying_deliveries_until_an_operator_dead_letters
     let joined = |_| Joined {
         about: serde_json::from_str("1").unwrap(),
     };
-    bus.publish_all_detached((0..7).map(joined).collect::<EventBatch>())
+    bus.publish_all_detached((0..6).map(joined).collect::<EventBatch>())
         .await
         .unwrap();
+    bus.publish_detached(joined(6)).key("u6").await.unwrap();
     bus.drain().await.unwrap();
     bus.start().await.unwrap();
     let router: &Router = &dashboard(bus.admin()).router();
     let overview =
         async || serde_json::from_str::<Value>(&page(router, "/api/v1/overview").await).unwrap();
+    assert!(
+        page(router, "/timeline?key=u6")
+            .await
+            .contains(">retrying<")
+    );
     let before: Value = overview().await;
     assert_eq!(
         (

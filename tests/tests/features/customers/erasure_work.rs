@@ -537,6 +537,8 @@ pub(crate) async fn a_timeline_and_an_erasure_read_in_proportion_to_the_keys_eve
             }
         }
         assert_eq!(ids, events);
+        let first = bus.admin().timeline(&key(customer), None).await.unwrap();
+        assert_eq!(first.scanned, first.events.len() as u64);
         let mut plan: Plan = bus.admin().plan(discarding(customer)).await.unwrap();
         // A busy machine may not count them all in time.
         plan.deletes = events as u64;
