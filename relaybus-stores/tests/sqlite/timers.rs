@@ -9,7 +9,7 @@ use relaybus::store::timers::TimerFound;
 use relaybus::store::{EventStore, StoreTransaction};
 use relaybus_stores::SqliteStore;
 use relaybus_stores::sqlite::Durability;
-use relaybus_testing::store_suite::kit::{at, begin};
+use relaybus_testing::store_suite::kit::begin;
 use sqlx::sqlite::{SqliteConnectOptions, SqliteConnection};
 use sqlx::{AssertSqlSafe, ConnectOptions, Connection, Executor};
 use tokio::task::JoinSet;

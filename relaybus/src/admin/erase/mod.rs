@@ -145,7 +145,7 @@ impl Admin {
         };
         let result: Result = async {
             run.save(Vec::new(), |progress, _| {
-                progress.continued_by.clone_from(&continued_by)
+                progress.continued_by.clone_from(&continued_by);
             })
             .await?;
             run.rounds().await

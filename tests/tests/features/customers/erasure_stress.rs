@@ -5,7 +5,6 @@
 use std::collections::BTreeSet;
 use std::path::Path;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering::SeqCst};
 use std::time::Duration;
 
 use relaybus::admin::Action;
@@ -16,6 +15,7 @@ use relaybus_servers::memory::capped;
 use relaybus_tests::crash::{Journal, lines};
 use relaybus_tests::database::TestDatabase;
 use relaybus_tests::deployment::start;
+use tokio::sync::Mutex;
 
 use super::erasure::timeline;
 use super::{
@@ -104,100 +104,37 @@ pub(crate) async fn erasures_leave_no_trace_and_cost_other_keys_nothing(database
 async fn run(database: &TestDatabase, bus: &RelayBus, seed: u64) {
     let (mut random, path) = (fastrand::Rng::with_seed(seed), journal(database));
     let spawn = || {
-        ChildProcess::spawn(&mut capped(2_048, &argument(database, path.display())).unwrap())
-            .unwrap()
+        let mut command = capped(2_048, &argument(database, path.display())).unwrap();
+        ChildProcess::spawn(&mut command).unwrap()
     };
-    let (mut process, begun): (ChildProcess, AtomicUsize) = (spawn(), AtomicUsize::new(0));
+    let (mut process, begun): (ChildProcess, Mutex<usize>) = (spawn(), Mutex::new(0));
     let (kept, dead) = (format!("kept{seed}"), format!("dead{seed}"));
     bus.publish_detached(reminder(&kept, "kept"))
         .delay("1h")
         .timer(&kept)
         .await
         .unwrap();
-    bus.publish_detached(hook(&dead, format!("{dead} dead")))
-        .await
-        .unwrap();
-    let mut expected: BTreeSet<String> = BTreeSet::from([format!("alerts {dead}")]);
+    bus.publish_detached(hook(&dead, "dead")).await.unwrap();
     until("the worker runs", async || {
-        lines(&path).contains(&format!("hooks {dead} {dead} dead"))
+        lines(&path).contains(&format!("hooks {dead} dead"))
     })
     .await;
 
-    // A key's publisher goes on during the erasure, without the marker. It holds the lock while it publishes.
-    let (mut chance, lock) = (random.fork(), tokio::sync::Mutex::new(()));
-    let publisher = async {
-        for number in 0.. {
-            let guard = lock.lock().await;
-            let erasing: usize = begun.load(SeqCst);
-            if erasing == KEYS {
-                break;
-            }
-            let kind: &str = chance
-                .choice([
-                    "plain", "plain", "plain", "follow", "follow", "slow", "dead",
-                ])
-                .unwrap();
-            bus.publish_detached(hook(
-                &format!("gone{seed}-{erasing}"),
-                format!("gone-secret{seed}-{erasing} {kind}"),
-            ))
-            .await
-            .unwrap();
-            if number < 60 && erasing > 0 && chance.bool() {
-                bus.publish_detached(hook(&format!("gone{seed}-{}", erasing - 1), "later"))
-                    .await
-                    .unwrap();
-            }
-            if number % 4 == 0 {
-                bus.publish_detached(hook(&kept, number)).await.unwrap();
-                expected.extend(
-                    ["hooks", "throttled"].map(|handler| format!("{handler} {kept} {number}")),
-                );
-            }
-            drop(guard);
-            sleep(chance.u64(20..100)).await;
-        }
-    };
+    let publisher = publish(bus, seed, random.fork(), &begun);
     let eraser = async {
         for index in 0..KEYS {
             sleep(random.u64(200..900)).await;
-            let guard = lock.lock().await;
-            begun.store(index + 1, SeqCst);
-            drop(guard);
+            *begun.lock().await = index + 1;
             if random.bool() {
                 drop(std::mem::replace(&mut process, spawn()));
             }
-            let action: Action =
-                Action::erase_key(key(&format!("gone{seed}-{index}"))).discard_work();
-            // The first calls are cancelled at a random moment.
-            for limit in [random.u64(5..100), random.u64(5..500)]
-                .into_iter()
-                .chain(std::iter::repeat(600_000))
-            {
-                match tokio::time::timeout(
-                    Duration::from_millis(limit),
-                    try_act(bus, action.clone()),
-                )
-                .await
-                {
-                    Ok(Ok(_)) => break,
-                    Ok(Err(error)) => assert!(
-                        error.to_string().contains("than its plan showed"),
-                        "{error}"
-                    ),
-                    Err(_) => {}
-                }
-            }
-            assert!(
-                !database
-                    .dump()
-                    .await
-                    .contains(&format!("gone-secret{seed}-{index}")),
-                "key {index}"
-            );
+            erase(bus, &format!("gone{seed}-{index}"), &mut random).await;
+            let marker: String = format!("gone-secret{seed}-{index}");
+            assert!(!database.dump().await.contains(&marker), "{marker}");
         }
     };
-    tokio::join!(publisher, eraser);
+    let (mut expected, ()) = tokio::join!(publisher, eraser);
+    expected.insert(format!("alerts {dead}"));
 
     until("the other keys are handled", async || {
         expected.is_subset(&lines(&path).into_iter().collect())
@@ -205,20 +142,69 @@ async fn run(database: &TestDatabase, bus: &RelayBus, seed: u64) {
     .await;
     assert!(!database.dump().await.contains("gone-secret"));
     let (kept, dead) = (timeline(bus, &kept).await, timeline(bus, &dead).await);
-    assert!(
-        kept.events
-            .iter()
-            .chain(&dead.events)
-            .all(|one| !one.is_erased && one.event.removed.is_empty())
-    );
+    let mut events = kept.events.iter().chain(&dead.events);
+    assert!(events.all(|one| !one.is_erased && one.event.removed.is_empty()));
     assert_eq!((kept.timers.len(), dead.events.len()), (1, 2));
     assert_eq!(bus.admin().pauses().await.unwrap(), []);
-    assert!(
-        bus.admin()
-            .actions(None, 100)
-            .await
-            .unwrap()
-            .iter()
-            .all(|record| record.is_finished)
-    );
+    let records = bus.admin().actions(None, 100).await.unwrap();
+    assert!(records.iter().all(|record| record.is_finished));
+}
+
+/// Publishes the marker for the next key to be erased, and other events for the key that is being erased and for one that is
+/// kept. Returns the journal's lines that the kept key must get.
+async fn publish(
+    bus: &RelayBus,
+    seed: u64,
+    mut random: fastrand::Rng,
+    begun: &Mutex<usize>,
+) -> BTreeSet<String> {
+    let mut expected: BTreeSet<String> = BTreeSet::new();
+    let send = async |customer: String, text: String| {
+        bus.publish_detached(hook(&customer, text)).await.unwrap()
+    };
+    for number in 0..u32::MAX {
+        let next = begun.lock().await;
+        if *next == KEYS {
+            break;
+        }
+        let kind: &str = random
+            .choice([
+                "plain", "plain", "plain", "follow", "follow", "slow", "dead",
+            ])
+            .unwrap();
+        send(
+            format!("gone{seed}-{next}"),
+            format!("gone-secret{seed}-{next} {kind}"),
+        )
+        .await;
+        if number < 60 && *next > 0 && random.bool() {
+            send(format!("gone{seed}-{}", *next - 1), "later".to_owned()).await;
+        }
+        if number % 4 == 0 {
+            send(format!("kept{seed}"), number.to_string()).await;
+            expected.extend(
+                ["hooks", "throttled"].map(|handler| format!("{handler} kept{seed} {number}")),
+            );
+        }
+        drop(next);
+        sleep(random.u64(20..100)).await;
+    }
+    expected
+}
+
+/// The first two calls are cancelled at a random moment.
+async fn erase(bus: &RelayBus, customer: &str, random: &mut fastrand::Rng) {
+    let mut limits: Vec<u64> = vec![random.u64(5..500), random.u64(5..100)];
+    loop {
+        let limit: Duration = Duration::from_millis(limits.pop().unwrap_or(600_000));
+        let action: Action = Action::erase_key(key(customer)).discard_work();
+        match tokio::time::timeout(limit, try_act(bus, action)).await {
+            Ok(Ok(_)) => return,
+            Ok(Err(error)) => assert!(
+                error.to_string().contains("than its plan showed"),
+                "{error}"
+            ),
+            Err(_) => {}
+        }
+    }
 }
