@@ -11,7 +11,7 @@
 //! | 2, 3 | 0.2.0 | liveness locks, pauses, the audit log, reports |
 //! | 4 | 0.3.0 | the revision itself; durable subscriptions; parked keys |
 //! | 5 | 0.4.0 | PostgreSQL: indexes on the age of events, the expiry of sessions and returned deliveries |
-//! | 6 | 0.13.0 | the details of subscriptions, such as marks; PostgreSQL: the transaction id of each event |
+//! | 6 | 0.13.0 | the details of subscriptions, such as marks; which deaths are announced; PostgreSQL: the transaction id of each event |
 
 use relaybus::{Error, Result};
 

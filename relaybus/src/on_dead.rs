@@ -14,7 +14,7 @@ pub enum OnDead {
     Release,
     /// The dead letter blocks the later events of its handler and key, including events that are published afterwards,
     /// until an operator requeues or discards it. Retention never deletes it. Other keys, other handlers and events
-    /// without a key are not affected. This is the default.
+    /// without a key are not affected. This is the default, except for a handler of [`DeadLettered`](crate::DeadLettered).
     ///
     /// The implicit key of a schedule's ticks is never parked, nor is a key by an event whose type the handler does not take.
     ///

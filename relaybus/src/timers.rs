@@ -28,19 +28,19 @@ use std::time::Duration;
 use tokio::sync::Mutex;
 
 use crate::clock::Timestamp;
-use crate::engine::{Appending, Engine, TimerBody};
+use crate::engine::{Engine, TimerBody};
 use crate::error::{Error, ErrorInfo, Result};
 use crate::escaped::Escaped;
-use crate::event::{EventType, OrderingKey};
-use crate::observe::{Interest, PublishFinished, Stage};
+use crate::event::OrderingKey;
+use crate::observe::Stage;
 use crate::reports::MINUTE;
 use crate::store::timers::{StoredTimer, TimerQuery};
 use crate::store::{AnyTransaction, AppendBatch, EventStore, StoreTransaction};
 
 const PAGE: usize = 100;
-const PAGE_LOCK_TIMEOUT: Duration = Duration::from_millis(50);
-const PART_LOCK_TIMEOUT: Duration = Duration::from_millis(1);
-const QUEUE_LOCK_TIMEOUT: Duration = Duration::from_millis(500);
+pub(crate) const PAGE_LOCK_TIMEOUT: Duration = Duration::from_millis(50);
+pub(crate) const PART_LOCK_TIMEOUT: Duration = Duration::from_millis(1);
+pub(crate) const QUEUE_LOCK_TIMEOUT: Duration = Duration::from_millis(500);
 /// For how many busy keys one pass queues.
 const MAX_QUEUES: usize = 4;
 /// So many new rejections in one pass are rather a failure of the store.
@@ -277,7 +277,7 @@ impl Pass<'_> {
                     let committed = transaction
                         .commit()
                         .await
-                        .map(|()| self.announce(&batch, began));
+                        .map(|()| engine.report_committed(&batch, began));
                     return Ok(committed.map_or_else(
                         |error| Firing::Failed(error.into()),
                         |()| Firing::Committed(skipped),
@@ -342,7 +342,7 @@ impl Pass<'_> {
         timers: &[StoredTimer],
         is_taken: bool,
     ) -> Result<AppendBatch> {
-        let (store, now) = (&self.engine.store, self.engine.now());
+        let now: Timestamp = self.engine.now();
         let bodies = timers.iter().filter_map(|timer| timer.body.as_deref());
         let bodies: Vec<TimerBody> = bodies.map(TimerBody::decode).collect::<Result<_>>()?;
         let mut batch = AppendBatch::new(
@@ -352,57 +352,12 @@ impl Pass<'_> {
                 .collect::<Result<_>>()?,
             now,
         );
-        batch.by_store_clock = true;
         for event in &mut batch.events {
             // Until the timer is taken, another bus may have published its event.
             event.fresh_id &= is_taken;
         }
-        let mut appending = Appending::fired(self.engine, &bodies);
-        appending.address(&mut batch);
-        while !batch.events.is_empty()
-            && let Err(error) = store.append(transaction, &batch).await
-        {
-            let read = match error {
-                Error::SubscriptionsChanged { .. } => {
-                    store.subscriptions_in(transaction, &batch).await?
-                }
-                _ => None,
-            };
-            appending.correct(&mut batch, error, read).await?;
-        }
+        (self.engine.append_in(transaction, &mut batch, &bodies)).await?;
         Ok(batch)
-    }
-
-    /// Reports the events of a firing that has committed.
-    fn announce(&self, batch: &AppendBatch, began: Duration) {
-        let engine: &Engine = self.engine;
-        if batch.events.is_empty() {
-            return;
-        }
-        engine.committed();
-        for event in batch
-            .events
-            .iter()
-            .filter(|event| event.handlers.is_empty())
-        {
-            engine.warn_unrouted(&event.envelope.event_type);
-        }
-        if engine.observers.want(Interest::PUBLISH) {
-            let event_types: Vec<EventType> = batch
-                .events
-                .iter()
-                .map(|event| event.envelope.event_type.clone())
-                .collect();
-            let duration: Duration = engine.clock.monotonic().saturating_sub(began);
-            let report = PublishFinished {
-                event_types: &event_types,
-                duration,
-                error: None,
-            };
-            engine.observers.call(Interest::PUBLISH, |observer| {
-                observer.publish_finished(&report)
-            });
-        }
     }
 
     /// Logs why a timer cannot fire. A short wait for a lock is normal, and is not logged.
@@ -434,7 +389,7 @@ fn split(timers: Vec<Due>) -> Vec<Vec<Due>> {
 }
 
 /// Whether the error can be that of a lock timeout or a write conflict.
-fn is_contention(error: &Error) -> bool {
+pub(crate) fn is_contention(error: &Error) -> bool {
     matches!(
         error,
         Error::Store {

@@ -46,11 +46,12 @@ pub(super) async fn run(
                 };
             (action, deed.consent, deed.reason)
         }
-        ActionCommand::GiveUp(deed) => {
+        ActionCommand::GiveUp { deed, release } => {
             let action: Action = match selection::pending(admin, deed.on, false).await? {
-                Pending::One(delivery) => Action::GiveUp { delivery },
+                Pending::One(delivery) => Action::give_up(delivery),
                 Pending::Retries(retries) => Action::give_up_retries(retries),
             };
+            let action: Action = if release { action.release() } else { action };
             (action, deed.consent, deed.reason)
         }
         ActionCommand::Deliver(deed) => {

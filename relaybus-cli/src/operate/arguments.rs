@@ -314,8 +314,14 @@ pub(crate) enum ActionCommand {
         #[arg(long, value_parser = duration)]
         spread: Option<Duration>,
     },
-    /// Dead-letter a handler's retries, or one pending delivery, so that later deliveries with the same keys can run.
-    GiveUp(Deed<Selection>),
+    /// Dead-letter a handler's retries, or one pending delivery. The handler's `on_dead` decides whether that parks their keys.
+    GiveUp {
+        #[command(flatten)]
+        deed: Deed<Selection>,
+        /// Let later deliveries with the same keys run, even if the handler parks keys.
+        #[arg(long)]
+        release: bool,
+    },
     /// Deliver a stored event to a handler that it was not published for.
     Deliver(Deed<Named>),
     /// Pause a handler, or one of its ordering keys, so that no new attempts start.

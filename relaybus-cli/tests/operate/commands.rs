@@ -343,9 +343,8 @@ fn an_admin_action_round_trips_through_its_printed_shell_command() {
         Action::RunNow {
             delivery: delivery(),
         },
-        Action::GiveUp {
-            delivery: delivery(),
-        },
+        Action::give_up(delivery()),
+        Action::give_up(delivery()).release(),
         Action::Deliver {
             delivery: delivery(),
         },

@@ -205,6 +205,7 @@ use futures_util::future::BoxFuture;
 use mongodb::options::ClientOptions;
 use mongodb::{Client, ClientSession, Database};
 use relaybus::Error;
+use relaybus::store::operate::Delivery;
 use relaybus::store::timers::{StoredTimer, TimerFound, TimerWrite};
 use relaybus::store::{self, AppendBatch, Appended, Completed, EventStore, Lease, Parts, Settled};
 use relaybus::{Result, clock::Timestamp};
@@ -434,6 +435,14 @@ impl EventStore for MongoStore {
         now: Timestamp,
     ) -> Result<Vec<StoredTimer>> {
         boxed(self.publisher.take_timers(session, names, now)).await
+    }
+
+    async fn mark_announced<'c>(
+        &'c self,
+        handle: &'c mut ClientSession,
+        letters: &'c [&'c Delivery],
+    ) -> Result<bool> {
+        boxed(self.publisher.mark_announced(handle, letters)).await
     }
 
     async fn complete_in(

@@ -268,6 +268,7 @@ mod wakeups;
 use std::fmt;
 use std::sync::Arc;
 
+use relaybus::store::operate::Delivery;
 use relaybus::store::subscriptions::Versioned;
 use relaybus::store::timers::{StoredTimer, TimerFound, TimerWrite};
 use relaybus::store::{
@@ -553,6 +554,14 @@ impl EventStore for PostgresStore {
         now: Timestamp,
     ) -> Result<Vec<StoredTimer>> {
         outlined!(self.publisher.take_timers(handle, names, now)).await
+    }
+
+    async fn mark_announced<'c>(
+        &'c self,
+        handle: PgHandle<'c>,
+        letters: &'c [&'c Delivery],
+    ) -> Result<bool> {
+        outlined!(self.publisher.mark_announced(handle, letters)).await
     }
 
     async fn complete_in(

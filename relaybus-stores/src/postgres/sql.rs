@@ -66,7 +66,8 @@ const TABLES: [(&str, &str); 25] = [
 
 /// Maps each placeholder for an index to its name, which gets the store's configured table prefix in front. These names
 /// are not schema-qualified, because `CREATE INDEX` always uses the table's schema.
-const INDEXES: [(&str, &str); 18] = [
+const INDEXES: [(&str, &str); 19] = [
+    ("unannounced", "deliveries_unannounced"),
     ("timers_due", "timers_due"),
     ("returned", "deliveries_returned"),
     ("events_age", "events_age"),
@@ -150,7 +151,8 @@ impl Names {
     }
 }
 
-const FILES: [&str; 14] = [
+const FILES: [&str; 15] = [
+    include_str!("sql/announce.sql"),
     include_str!("sql/timers.sql"),
     include_str!("sql/marks.sql"),
     include_str!("sql/queues.sql"),
@@ -332,6 +334,9 @@ statements! {
         put_timer;
         take_timers;
         list_timers;
+        page_unannounced;
+        mark_announced;
+        lock_dead;
     }
 }
 

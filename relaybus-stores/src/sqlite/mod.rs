@@ -168,6 +168,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use futures_util::future::BoxFuture;
+use relaybus::store::operate::Delivery;
 use relaybus::store::timers::{StoredTimer, TimerFound, TimerWrite};
 use relaybus::store::{
     AppendBatch, Appended, CommitRequest, Completed, CompletionError, Parts, Settled,
@@ -478,6 +479,14 @@ impl EventStore for SqliteStore {
         now: Timestamp,
     ) -> Result<Vec<StoredTimer>> {
         outlined!(self.publisher.take_timers(handle, names, now)).await
+    }
+
+    async fn mark_announced<'c>(
+        &'c self,
+        handle: &'c mut SqliteConnection,
+        letters: &'c [&'c Delivery],
+    ) -> Result<bool> {
+        outlined!(self.publisher.mark_announced(handle, letters)).await
     }
 
     async fn complete_in(

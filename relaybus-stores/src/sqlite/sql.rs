@@ -12,7 +12,8 @@ use smallvec::SmallVec;
 use crate::queue_sql;
 use crate::statements::{Statement, Templates, statements};
 
-const FILES: [&str; 16] = [
+const FILES: [&str; 17] = [
+    include_str!("sql/announce.sql"),
     include_str!("sql/queues.sql"),
     include_str!("sql/admin.sql"),
     include_str!("sql/append.sql"),
@@ -92,6 +93,7 @@ statements! {
         settings;
         upgrade_from_1 = upgrade + first;
         upgrade_from_2 = upgrade;
+        upgrade_to_6;
     }
 }
 
@@ -116,6 +118,7 @@ statements! {
         events_newest;
         ids_of_key;
         give_up = give_up + keys;
+        give_up_parking = give_up + keys + parks;
         hand_over_dead = hand_over + dead;
         hand_over_followers = hand_over + followers;
         hand_over_heads = hand_over + heads;
@@ -126,6 +129,8 @@ statements! {
         page_failing;
         page_key;
         page_parked;
+        page_unannounced;
+        mark_announced;
         page_unfinished;
         pause;
         pauses;

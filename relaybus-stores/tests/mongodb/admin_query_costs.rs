@@ -97,6 +97,7 @@ async fn pages(store: &MongoStore) {
         ("failing", Listing::Failing(handler("h"))),
         ("dead", Listing::Dead(dead(None))),
         ("dead of a kind", Listing::Dead(dead(Some(500)))),
+        ("unannounced", Listing::Unannounced(at(0))),
         ("dead in order", Listing::DeadInOrder(dead(None))),
     ] {
         let first = reads(store, what, 330, admin.page(&listing, None, 150)).await;
@@ -213,7 +214,7 @@ async fn admin_features_add_no_commands_or_index_entries_for_healthy_deliveries(
         .unwrap();
     let entries = doc! {
         "_id_": 4, "age": 2, "next": 1, "next_keyed": 1, "order": 1,
-        "dead": 0, "errors": 0, "dead_order": 0, "failing": 0,
+        "dead": 0, "errors": 0, "dead_order": 0, "failing": 0, "unannounced": 0,
     };
     assert_eq!(validated.get_document("keysPerIndex").unwrap(), &entries);
 }

@@ -86,7 +86,7 @@ impl Scene {
 
     async fn give_up(&self) -> Step {
         let delivery = self.left().await.unwrap().remove(0);
-        step(Change::GiveUp(Box::new(delivery), "{}".to_owned()))
+        step(Change::GiveUp(Box::new(delivery), "{}".to_owned(), false))
     }
 }
 

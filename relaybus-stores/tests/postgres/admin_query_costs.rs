@@ -147,6 +147,11 @@ impl Crowd {
                 middle(Part::Due, 0, -86_400),
             ),
             ("dead", Listing::Dead(all_dead()), dead.clone()),
+            (
+                "unannounced",
+                Listing::Unannounced(*all_dead().died.start()),
+                dead.clone(),
+            ),
             ("dead in order", Listing::DeadInOrder(all_dead()), dead),
         ] {
             for after in [None, Some(&*place)] {
@@ -219,7 +224,11 @@ impl Crowd {
             Change::Requeue(vec![(only(Part::DeadOfManyKinds).await, at(1))]),
             Change::Discard(vec![only(Part::DeadOfOneKindAndTime).await]),
             Change::RunNow(Box::new(only(Part::DelayedToOneTime).await)),
-            Change::GiveUp(Box::new(only(Part::OfOneKey).await), ERROR.to_owned()),
+            Change::GiveUp(
+                Box::new(only(Part::OfOneKey).await),
+                ERROR.to_owned(),
+                false,
+            ),
             Change::deliver(name("late", Part::Due)),
         ] {
             assert_eq!(desk.act(change).await, 1);

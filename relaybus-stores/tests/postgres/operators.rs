@@ -38,7 +38,7 @@ async fn an_admin_change_submitted_twice_concurrently_is_applied_once() {
 async fn a_worker_cannot_complete_a_delivery_that_an_operator_dead_lettered_during_the_claim() {
     let desk = Desk::new().await;
     desk.publish("e", None, "h").await;
-    let give_up = Change::GiveUp(Box::new(desk.only("e").await), ERROR.to_owned());
+    let give_up = Change::GiveUp(Box::new(desk.only("e").await), ERROR.to_owned(), false);
     let mut worker = Worker::new(&desk.store, &["h"], at(0)).await;
     worker.sweep(&[], 0, at(0)).await.unwrap();
     let lock = desk.run("BEGIN; SELECT FROM @sessions FOR UPDATE").await;
@@ -107,7 +107,7 @@ async fn an_admin_action_rechecks_a_row_after_waiting_for_the_row_lock() {
     let desk = Desk::new().await;
     let letter = desk.dead("dead").await;
     desk.publish("e", None, "h").await;
-    let give_up = Change::GiveUp(Box::new(desk.only("e").await), ERROR.to_owned());
+    let give_up = Change::GiveUp(Box::new(desk.only("e").await), ERROR.to_owned(), false);
     // Change the row as a worker or another admin action would.
     let others = desk
         .run("BEGIN; UPDATE @deliveries SET claims = claims + 1, dead = false")

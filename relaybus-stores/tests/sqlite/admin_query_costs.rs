@@ -138,6 +138,10 @@ impl Crowd {
                 format!("d_0_5_{}_", self.amid(6)),
             ),
             (
+                Listing::Unannounced(Timestamp::EPOCH),
+                format!("a_0_5_{}_68", self.amid(7)),
+            ),
+            (
                 Listing::DeadInOrder(all_dead()),
                 format!("o_0_5_{}_", self.amid(7)),
             ),
@@ -217,7 +221,10 @@ impl Crowd {
             ("requeue", Change::Requeue(vec![(amid(6).await, at(0))])),
             ("discard", Change::Discard(vec![amid(7).await])),
             ("run now", Change::RunNow(amid(1).await.into())),
-            ("give up", Change::GiveUp(amid(5).await.into(), "no".into())),
+            (
+                "give up",
+                Change::GiveUp(amid(5).await.into(), "no".into(), false),
+            ),
             ("deliver", Change::deliver(late)),
         ] {
             assert_eq!(self.within(A_PAGE, what, act(store, change)).await, 1);

@@ -22,7 +22,7 @@ fn one_key(_: u64) -> Option<String> {
 
 async fn give_up(store: &SqliteStore, number: u64) -> u64 {
     let delivery = delivery_of(store, number).await;
-    act(store, Change::GiveUp(delivery.into(), "no".into())).await
+    act(store, Change::GiveUp(delivery.into(), "no".into(), false)).await
 }
 
 #[tokio::test]
@@ -87,7 +87,7 @@ async fn a_session_ended_by_an_operator_is_taken_over_even_if_the_worker_is_aliv
     (sweep.sweep, sweep.living) = (true, &living);
     sibling.session.turn(&sweep).await.unwrap();
     assert_eq!(
-        act(store, Change::GiveUp(read.into(), "no".into())).await,
+        act(store, Change::GiveUp(read.into(), "no".into(), false)).await,
         0
     );
     let freed = delivery_of(store, 1).await;
@@ -102,7 +102,7 @@ async fn an_admin_action_changes_nothing_if_writing_the_audit_log_fails() {
     execute(fixture.store.path(), fail.to_owned()).await;
     let before = delivery_of(&fixture.store, 1).await;
     let admin = &*fixture.store.parts().admin;
-    let step = step(Change::GiveUp(before.clone().into(), "no".into()));
+    let step = step(Change::GiveUp(before.clone().into(), "no".into(), false));
     admin.step(&step).await.unwrap_err();
     // `verify` needs the write lock, so it waits until the failed transaction has ended.
     fixture.store.parts().backend.verify().await.unwrap();
@@ -231,7 +231,7 @@ async fn meddle(operators: &[SqliteStore; 2], round: u64) {
         if delivery.due_at > at(0) {
             Change::RunNow(delivery.into())
         } else {
-            Change::GiveUp(delivery.into(), "no".into())
+            Change::GiveUp(delivery.into(), "no".into(), false)
         }
     }));
     if round % 5 == 4 {

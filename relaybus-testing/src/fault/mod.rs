@@ -30,6 +30,7 @@ pub use transaction::FaultyTransaction;
 
 use std::sync::Arc;
 
+use relaybus::store::operate::Delivery;
 use relaybus::store::subscriptions::Versioned;
 use relaybus::store::timers::{StoredTimer, TimerFound, TimerWrite};
 use relaybus::store::{
@@ -155,6 +156,14 @@ impl<S: EventStore> EventStore for FaultyStore<S> {
         now: Timestamp,
     ) -> Result<Vec<StoredTimer>> {
         self.inner.take_timers(handle, names, now).await
+    }
+
+    async fn mark_announced<'c>(
+        &'c self,
+        handle: <S::Family as Family>::Handle<'c>,
+        letters: &'c [&'c Delivery],
+    ) -> Result<bool> {
+        self.inner.mark_announced(handle, letters).await
     }
 
     async fn complete_in(

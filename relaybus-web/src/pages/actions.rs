@@ -91,7 +91,7 @@ async fn outcome(
     let delivery: Option<&DeliveryId> = match (&record.action, &record.tried[..]) {
         (
             Action::RunNow { delivery }
-            | Action::GiveUp { delivery }
+            | Action::GiveUp { delivery, .. }
             | Action::Deliver { delivery },
             _,
         )

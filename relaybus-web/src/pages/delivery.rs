@@ -99,7 +99,7 @@ fn why(request: &AuthorizedRequest, found: &Explanation) -> Markup {
                     div.row.after {
                         (remedies)
                         @if matches!(found.why, Why::NoWorker { .. } | Why::Paused(_) | Why::RateLimited(_)) {
-                            (button(request, &Action::GiveUp { delivery: found.id.clone() }))
+                            (button(request, &Action::give_up(found.id.clone())))
                         }
                     }
                 }

@@ -154,6 +154,11 @@ fn unsubscribe_form(
 /// Lets the operator change the options of a planned backfill or unsubscribe action, which creates a new plan.
 pub(super) fn plan_options(request: &AuthorizedRequest, action: &Action) -> Markup {
     match action {
+        Action::GiveUp { release: false, .. } | Action::GiveUpRetries { release: false, .. } => {
+            html! {
+                div.body.below { (plan_link(request, &action.clone().release(), "", "Also let later events run…")) }
+            }
+        }
         Action::Backfill { handler, since } => html! {
             form.body.row.below action=(request.to("/plan")) {
                 input type="hidden" name="backfill" value=(handler);

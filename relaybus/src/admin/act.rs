@@ -193,7 +193,10 @@ impl Admin {
                 .pending(&delivery)
                 .await?
                 .map_or(NOTHING, Change::RunNow),
-            Action::GiveUp { delivery } => self.pending(&delivery).await?.map_or(NOTHING, give_up),
+            Action::GiveUp { delivery, release } => {
+                let parking = self.parking(delivery.handler(), release).await?;
+                (self.pending(&delivery).await?).map_or(NOTHING, |one| parking.give_up(one))
+            }
             Action::Deliver { delivery } => Change::deliver(delivery),
             Action::Pause(target) => Change::Pause(Pause {
                 target,
@@ -227,8 +230,10 @@ impl Admin {
                 let spread = spread.unwrap_or_default();
                 return self.next_run_retries(progress, &selection, spread).await;
             }
-            Action::GiveUpRetries { selection } => {
-                return self.next_give_up_retries(progress, &selection).await;
+            Action::GiveUpRetries { selection, release } => {
+                return self
+                    .next_give_up_retries(progress, &selection, release)
+                    .await;
             }
             Action::CancelTimer { name } => {
                 self.cancel_timer(progress, &name).await.map(|()| NOTHING)?
@@ -358,13 +363,6 @@ fn discard(progress: &mut Progress, page: Page<Delivery>) -> Change {
         progress.discarded.extend(hashes);
     }
     Change::Discard(deliveries)
-}
-
-/// The delivery keeps its last error, so that it joins the matching error group.
-pub(super) fn give_up(delivery: Box<Delivery>) -> Change {
-    let untried = || ErrorInfo::of(&Error::non_retryable(Delivery::GIVEN_UP));
-    let error = delivery.error.clone().unwrap_or_else(untried).to_json();
-    Change::GiveUp(delivery, error)
 }
 
 /// Trims and truncates `text`, and removes NUL characters, which some stores cannot hold.

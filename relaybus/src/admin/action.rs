@@ -49,11 +49,16 @@ pub enum Action {
         /// The delivery to run.
         delivery: DeliveryId,
     },
-    /// Dead-letters a pending delivery, so that the next delivery with the same ordering key can run.
+    /// Dead-letters a pending delivery. The dead letter parks its key if the handler's [`OnDead`](crate::OnDead) says so.
+    ///
+    /// That setting comes from the bus that this `Admin` belongs to, or from the workers' reports. Without either, the default applies.
     #[doc(alias("dead_letter", "skip"))]
     GiveUp {
         /// The delivery to dead-letter.
         delivery: DeliveryId,
+        /// Whether the later deliveries with the same ordering key run even if the handler parks keys.
+        #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+        release: bool,
     },
     /// Delivers a stored event to a handler that it was not published for. A delayed event keeps its due time.
     /// An erased event is not delivered.
@@ -133,11 +138,14 @@ pub enum Action {
         #[serde(default, with = "seconds::optional")]
         spread: Option<Duration>,
     },
-    /// Dead-letters pending deliveries that have failed.
+    /// Dead-letters pending deliveries that have failed, like [`Action::GiveUp`].
     #[non_exhaustive]
     GiveUpRetries {
         /// The retries to dead-letter.
         selection: Retries,
+        /// Whether the later deliveries with the same ordering key run even if the handler parks keys.
+        #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+        release: bool,
     },
     /// Cancels a pending timer, so that its event is never published.
     #[non_exhaustive]
@@ -184,7 +192,28 @@ impl Action {
     /// Creates an action that dead-letters all retries in `selection`.
     #[must_use]
     pub fn give_up_retries(selection: Retries) -> Self {
-        Self::GiveUpRetries { selection }
+        Self::GiveUpRetries {
+            selection,
+            release: false,
+        }
+    }
+
+    /// Creates an action that dead-letters one pending delivery.
+    #[must_use]
+    pub fn give_up(delivery: DeliveryId) -> Self {
+        Self::GiveUp {
+            delivery,
+            release: false,
+        }
+    }
+
+    /// Makes an action that gives up deliveries let the later events of their keys run. It has no effect on other actions.
+    #[must_use]
+    pub fn release(mut self) -> Self {
+        if let Self::GiveUp { release, .. } | Self::GiveUpRetries { release, .. } = &mut self {
+            *release = true;
+        }
+        self
     }
 
     /// Creates an action that cancels the timer with this name.
@@ -206,10 +235,12 @@ impl Action {
             Self::Requeue { selection, .. } | Self::Discard { selection } => {
                 vec![&selection.handler]
             }
-            Self::RunRetries { selection, .. } | Self::GiveUpRetries { selection } => {
+            Self::RunRetries { selection, .. } | Self::GiveUpRetries { selection, .. } => {
                 vec![&selection.handler]
             }
-            Self::RunNow { delivery } | Self::GiveUp { delivery } | Self::Deliver { delivery } => {
+            Self::RunNow { delivery }
+            | Self::GiveUp { delivery, .. }
+            | Self::Deliver { delivery } => {
                 vec![delivery.handler()]
             }
             Self::Pause(target) | Self::Resume(target) => vec![&target.handler],
@@ -292,10 +323,13 @@ impl Action {
                 .command(&name)
                 .option("first", *first)
                 .option("spread", written(spread)),
-            Self::GiveUpRetries { selection } => selection.command(&name),
-            Self::RunNow { delivery } | Self::GiveUp { delivery } | Self::Deliver { delivery } => {
-                command.argument(delivery)
+            Self::GiveUpRetries { selection, release } => {
+                selection.command(&name).flag("release", *release)
             }
+            Self::GiveUp { delivery, release } => {
+                command.argument(delivery).flag("release", *release)
+            }
+            Self::RunNow { delivery } | Self::Deliver { delivery } => command.argument(delivery),
             Self::Pause(target) | Self::Resume(target) => command
                 .argument(&target.handler)
                 .option("key", target.key.as_ref()),

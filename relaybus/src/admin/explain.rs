@@ -474,9 +474,7 @@ impl Facts {
             Action::EndSession {
                 session: session.to_owned(),
             },
-            Action::GiveUp {
-                delivery: running.id.clone(),
-            },
+            Action::give_up(running.id.clone()),
             Action::Resume(target),
         ];
         steps.into_iter().skip(is_paused.into()).collect()

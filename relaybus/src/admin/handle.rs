@@ -1,12 +1,13 @@
 //! The [`Admin`] handle: a store, a clock, an access level and redaction settings.
 
 use std::fmt;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 
 use futures_util::{StreamExt, TryStreamExt, stream};
 
 use super::access::Level;
 use crate::clock::{Clock, SystemClock, Timestamp};
+use crate::engine::Engine;
 use crate::error::Result;
 use crate::redaction::Redaction;
 use crate::store::operate::{AdminStore, Counting};
@@ -22,6 +23,8 @@ const AT_ONCE: usize = 4;
 pub struct Admin {
     pub(crate) store: AnyStore,
     pub(crate) clock: Arc<dyn Clock>,
+    /// The bus that this handle came from, which knows its own handlers even if no worker has reported them.
+    pub(crate) engine: Weak<Engine>,
     pub(super) level: Level,
     pub(super) redaction: Redaction,
     pub(super) counting: Counting,
@@ -42,6 +45,7 @@ impl Admin {
         Self {
             store,
             clock,
+            engine: Weak::new(),
             level: Level::Act,
             redaction: Redaction::usual(),
             counting: Counting::Bounded,

@@ -43,6 +43,7 @@ mod export;
 mod figures;
 mod filters;
 mod find;
+mod give_up;
 mod handle;
 mod handlers;
 mod key_scan;

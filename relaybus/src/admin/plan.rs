@@ -9,6 +9,7 @@ use super::action::{Action, DeadLetters, to_type};
 use super::errors::pattern_in;
 use super::filters::filter_of;
 use super::handle::Admin;
+use super::retries::STAYS_BLOCKED;
 use super::subscriptions::Retired;
 use super::why::Why;
 use super::words::{counted, number, span, time};
@@ -132,11 +133,12 @@ impl Admin {
                 self.plan_run_retries(&mut plan, selection, *first, *spread)
                     .await?
             }
-            Action::GiveUpRetries { selection } => {
-                self.plan_give_up_retries(&mut plan, selection).await?
+            Action::GiveUpRetries { selection, release } => {
+                self.plan_give_up_retries(&mut plan, selection, *release)
+                    .await?
             }
             Action::RunNow { delivery }
-            | Action::GiveUp { delivery }
+            | Action::GiveUp { delivery, .. }
             | Action::Deliver { delivery } => {
                 self.plan_one(&mut plan, delivery).await?;
             }
@@ -245,7 +247,8 @@ impl Admin {
                     plan.warnings.push(found.sentence);
                 }
             }
-            (Action::GiveUp { .. }, Some(_)) => {
+            (Action::GiveUp { release, .. }, Some(pending)) => {
+                let parks: bool = self.parking(id.handler(), *release).await?.parks(&pending);
                 plan.notes
                     .push("the delivery becomes a dead letter, which you can requeue later".into());
                 if let Why::Behind { first, .. } = &found.why
@@ -255,6 +258,9 @@ impl Admin {
                         "The key stays blocked by the parked dead letter {}",
                         first.id
                     ));
+                } else if parks {
+                    plan.warnings
+                        .push(format!("Later events with the same key {STAYS_BLOCKED}"));
                 } else if !found.behind.is_zero() {
                     let later = counted(found.behind, "later event", "later events");
                     plan.warnings.push(format!(

@@ -395,7 +395,7 @@ impl Admin {
             Action::Requeue { selection, .. } | Action::Discard { selection } => {
                 &mut selection.message
             }
-            Action::RunRetries { selection, .. } | Action::GiveUpRetries { selection } => {
+            Action::RunRetries { selection, .. } | Action::GiveUpRetries { selection, .. } => {
                 &mut selection.message
             }
             _ => return record,

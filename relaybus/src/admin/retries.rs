@@ -2,9 +2,10 @@
 
 use std::time::Duration;
 
-use super::act::{TRIED, give_up};
+use super::act::TRIED;
 use super::deliveries::Deliveries;
 use super::filters::{Retries, filter_of};
+use super::give_up::Parking;
 use super::handle::Admin;
 use super::next_change::NextChange;
 use super::plan::{Plan, pace};
@@ -17,6 +18,8 @@ use crate::store::operate::{Change, Count, Delivery, Page};
 
 /// How many retries one transaction changes. Each takes a statement of its own.
 const BATCH: usize = 100;
+pub(super) const STAYS_BLOCKED: &str =
+    "will wait until you requeue or discard the dead letter. To let them run, add `--release`";
 
 impl Admin {
     /// The next selected retries that have not failed again since `planned_at`. With `due_after`, which only an action
@@ -53,21 +56,22 @@ impl Admin {
         Ok(page)
     }
 
-    /// Counts the selection into `plan`, and returns how many of the retries have an ordering key.
+    /// Counts the selection into `plan`, and passes each retry to `visit`.
     async fn plan_retries(
         &self,
         plan: &mut Plan,
         selection: &Retries,
         first: Option<u64>,
         due_after: Option<Timestamp>,
-    ) -> Result<u64> {
-        let (mut all, mut keyed, mut after): (u64, u64, Option<String>) = (0, 0, None);
+        visit: &mut (dyn FnMut(&Delivery) + Send),
+    ) -> Result {
+        let (mut all, mut after): (u64, Option<String>) = (0, None);
         loop {
             let page: Page<Delivery> = self
                 .retries(selection, after.take(), MAX_PAGE, plan.at, due_after)
                 .await?;
             all += page.items.len() as u64;
-            keyed += page.items.iter().filter(|one| one.key.is_some()).count() as u64;
+            page.items.iter().for_each(&mut *visit);
             after = page.next;
             if after.is_none() || first.is_some_and(|first| all > first) {
                 break;
@@ -82,7 +86,7 @@ impl Admin {
         plan.notes.extend(group.into_iter().chain(others));
         plan.notes
             .push("deliveries that have never failed are left alone".into());
-        Ok(keyed)
+        Ok(())
     }
 
     pub(super) async fn plan_run_retries(
@@ -92,7 +96,7 @@ impl Admin {
         first: Option<u64>,
         spread: Option<Duration>,
     ) -> Result {
-        self.plan_retries(plan, selection, first, Some(plan.at))
+        self.plan_retries(plan, selection, first, Some(plan.at), &mut |_| {})
             .await?;
         let count: u64 = plan.count.map_or(0, Count::number);
         plan.notes
@@ -109,15 +113,27 @@ impl Admin {
         &self,
         plan: &mut Plan,
         selection: &Retries,
+        release: bool,
     ) -> Result {
-        let keyed: u64 = self.plan_retries(plan, selection, None, None).await?;
+        let parking: Parking = self.parking(&selection.handler, release).await?;
+        let (mut parked, mut released): (u64, u64) = (0, 0);
+        let mut count = |one: &Delivery| match parking.parks(one) {
+            true => parked += 1,
+            false => released += u64::from(one.key.is_some()),
+        };
+        self.plan_retries(plan, selection, None, None, &mut count)
+            .await?;
         plan.notes
             .push("the deliveries become dead letters, which you can requeue later".into());
-        if keyed > 0 {
-            let keys: String = counted(Count::Exact(keyed), "ordering key", "ordering keys");
-            plan.warnings.push(format!(
-                "Later events of {keys} will run without waiting for these deliveries"
-            ));
+        for (count, effect) in [
+            (parked, STAYS_BLOCKED),
+            (released, "will run without waiting for these deliveries"),
+        ] {
+            if count > 0 {
+                let keys: String = counted(Count::Exact(count), "ordering key", "ordering keys");
+                plan.warnings
+                    .push(format!("Later events of {keys} {effect}"));
+            }
         }
         Ok(())
     }
@@ -162,11 +178,13 @@ impl Admin {
         &self,
         progress: &mut Progress,
         selection: &Retries,
+        release: bool,
     ) -> Result<NextChange> {
+        let parking: Parking = self.parking(&selection.handler, release).await?;
         let retries: Vec<Delivery> = self.next_retries(progress, selection, None).await?;
         let changes = retries
             .into_iter()
-            .map(|retry| (give_up(Box::new(retry)), progress.updated_at));
+            .map(|retry| (parking.give_up(Box::new(retry)), progress.updated_at));
         Ok(NextChange::Each(changes.collect()))
     }
 }

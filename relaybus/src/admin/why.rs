@@ -209,7 +209,12 @@ impl Why {
             Self::Running { session, .. } => vec![Action::EndSession {
                 session: session.clone(),
             }],
-            Self::Behind { first, because, .. } => because.remedies(&first.id),
+            // Only a dead letter that releases its key helps this delivery.
+            Self::Behind { first, because, .. } => because
+                .remedies(&first.id)
+                .into_iter()
+                .map(Action::release)
+                .collect(),
             Self::Paused(pause) => vec![Action::Resume(pause.target.clone())],
             Self::RateLimited(limit) => vec![Action::Resume(PauseTarget {
                 handler: limit.handler.clone(),
@@ -219,7 +224,7 @@ impl Why {
                 Action::RunNow {
                     delivery: id.clone(),
                 },
-                Action::GiveUp { delivery },
+                Action::give_up(delivery),
             ],
             Self::NoWorker { similar: Some(to) } => {
                 vec![Action::HandOver {

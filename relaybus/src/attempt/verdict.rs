@@ -22,7 +22,7 @@ use super::uncharged::Uncharged;
 use crate::clock::Timestamp;
 use crate::engine::{HandlerSpec, Kind, implicit_key};
 use crate::error::{Error, ErrorInfo, Wait};
-use crate::event::{EventType, OrderingKey, Scheduling};
+use crate::event::{EventId, EventType, OrderingKey, Scheduling};
 use crate::store::queues::QueueId;
 use crate::store::{Claimed, Lease, RateLimit, StoreFault, Verdict};
 use crate::task::Chance;
@@ -233,7 +233,10 @@ impl Judge<'_> {
             },
             trouble: None,
             is_requested: false,
-            may_park: !failure.is_unwanted && !has_implicit_key(claimed),
+            may_park: !failure.is_unwanted
+                && !claimed.lease.key.as_ref().is_some_and(|key| {
+                    is_implicit_key(key, &claimed.event.id, &claimed.event.event_type)
+                }),
         }
     }
 
@@ -245,10 +248,9 @@ impl Judge<'_> {
 
 /// Whether the event's key only keeps it in line with unrelated events: the implicit key of a received event's type, or that
 /// of a tick's schedule, with which the tick's id begins.
-fn has_implicit_key(claimed: &Claimed) -> bool {
-    let key = claimed.lease.key.as_ref().map_or("", OrderingKey::as_str);
-    key.starts_with("recurring:") && claimed.event.id.as_str().starts_with(key)
-        || key == implicit_key(&claimed.event.event_type).as_str()
+pub(crate) fn is_implicit_key(key: &OrderingKey, id: &EventId, event_type: &EventType) -> bool {
+    key.as_str().starts_with("recurring:") && id.as_str().starts_with(key.as_str())
+        || *key == implicit_key(event_type)
 }
 
 /// The verdict on a delivery that a rate limit holds back.

@@ -1,22 +1,27 @@
 //! Publishes a [`DeadLettered`] event for each dead letter in the store.
 //!
 //! A delivery can die in a worker, in a store's claim, by an operator's action, or in a process of an older release. So no
-//! write publishes the announcement. The dead letter is its own outbox row, and every bus that takes the type lists them.
+//! write publishes the announcement. The dead letter is its own outbox row, and every bus that takes the type makes *passes*
+//! over those that are not marked as announced. `store::announced` says how far back a pass begins.
 //!
-//! **Invariant:** each death that is still a dead letter when it is listed gets exactly one event.
+//! **Invariant:** a death gets at most one event, and gets one unless its dead letter is removed first. One transaction
+//! appends the events of a page and marks its dead letters, and commits only if all of them are unchanged.
 //!
 //! | Interleaving | Rule |
 //! | --- | --- |
-//! | Two buses list the same death, or one crashes after its publish | The event's id derives from the death, so the store keeps the first. |
-//! | A requeued delivery dies again | Its claim counter has changed, so it gets another id. |
-//! | A death commits late, or has the time of a slow clock | Further cursors follow at a distance, and list the same period again. |
-//! | All buses are down | The last cursor is stored, after the events. All cursors continue from it. |
+//! | Another bus, a requeue, a hand-over or a deletion comes first | The mark fails, so the transaction rolls back. The pass lists the page again. |
+//! | An erasure deletes a dead letter that is being marked | The deletion waits for the commit, so the erasure then finds the event. |
+//! | A requeued delivery dies again | The requeue has ended the mark. The claim counter has changed, so the event gets another id. |
+//! | Release 0.12.0 announces the same death | The event's id derives from the death, so the store keeps the first. |
+//! | A key is busy, or its event cannot be sealed or stored | The pass announces the page key by key. It skips that key's later deaths too, which keeps their order. |
+//! | A key is always busy | At its end, the pass queues for the busy keys until one wait fails. Each pass begins with another key. |
+//! | The clock has moved back behind the floor | The pass also announces the deaths of the last seconds. |
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, HashMap, HashSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::future::{BoxFuture, try_join_all};
+use futures_util::future::BoxFuture;
 use tokio::sync::Mutex;
 
 use super::RelayBus;
@@ -24,58 +29,28 @@ use crate::clock::Timestamp;
 use crate::dead_lettered::DeadLettered;
 use crate::engine::Engine;
 use crate::envelope::Envelope;
-use crate::error::{Error, ErrorInfo, Result};
+use crate::error::{Error, Result};
 use crate::event::{Event, EventId, OrderingKey};
 use crate::observe::Stage;
-use crate::publish::{Draft, Publish};
+use crate::publish::{announcement, announcement_id};
 use crate::reports::MINUTE;
-use crate::store::StateKind;
-use crate::store::operate::bodies::{EVENTS_AT_ONCE, read_one};
-use crate::store::operate::{
-    AdminStore, DeadGroup, DeadRange, Delivery, EventSearch, Existing, Listing,
-};
-use crate::store::{EventStore, is_erased, stable_hash};
+use crate::store::announced::Announced;
+use crate::store::operate::bodies::{EVENTS_AT_ONCE as PAGE, read_one};
+use crate::store::operate::{Delivery, EventSearch, Existing, Listing};
+use crate::store::{AppendBatch, EventStore, NewEvent, StateKind, StoreTransaction, is_erased};
+use crate::timers::{PAGE_LOCK_TIMEOUT, PART_LOCK_TIMEOUT, QUEUE_LOCK_TIMEOUT, is_contention};
 
 /// How often the store is checked for deaths in other processes.
 const INTERVAL: Duration = Duration::from_secs(5);
-/// The least time between two checks, however many deliveries die in this process.
+/// The least time between two passes, however many deliveries die in this process.
 const MIN_PAUSE: Duration = Duration::from_millis(100);
-/// How far each cursor stays behind the present. The first one also lists everything after it.
-const LAGS: [Duration; 3] = [
-    Duration::from_secs(1),
-    Duration::from_secs(20),
-    Duration::from_secs(600),
-];
-/// How many keys' announcements are published at once, so that they share commits. It is below the size of a usual pool.
-const CONCURRENT_PUBLISHES: usize = 8;
-/// More than any store has.
-const MAX_ROWS: usize = 1_000_000;
+/// How far release 0.12.0 expects its cursor to stay behind the present, for deaths that commit late.
+const CURSOR_LAG: Duration = Duration::from_secs(600);
 
 pub(super) struct Announcer {
     engine: Arc<Engine>,
-    cursors: Mutex<Option<Cursors>>,
-}
-
-struct Cursors {
-    /// For each of [`LAGS`], the time before which it has listed every death.
-    listed_to: [Timestamp; 3],
-    saved: Timestamp,
-}
-
-/// A dead letter that has not been announced yet.
-struct Death<'a> {
-    dead: &'a Delivery,
-    /// The id of its announcement.
-    id: &'a EventId,
-    original: Option<&'a Envelope>,
-}
-
-impl<'a> Death<'a> {
-    fn key(&self) -> Option<&'a OrderingKey> {
-        // A delayed delivery has no key until it is due.
-        let key = self.original.map_or(&self.dead.key, |event| &event.key);
-        key.as_ref()
-    }
+    /// The stored times once they are read, and the number of passes. The lock lets one pass run at a time.
+    memory: Mutex<(Option<Announced>, usize)>,
 }
 
 impl Announcer {
@@ -85,7 +60,7 @@ impl Announcer {
         is_wanted.then(|| {
             Arc::new(Self {
                 engine: engine.clone(),
-                cursors: Mutex::default(),
+                memory: Mutex::default(),
             })
         })
     }
@@ -99,7 +74,7 @@ impl Announcer {
                 () = engine.dead_letters.notified() => {}
                 () = engine.clock.sleep(INTERVAL) => {}
             }
-            if let Err(error) = self.check().await {
+            if let Some(error) = self.pass().await.map_or_else(Some, |pass| pass.error) {
                 engine.observers.failure(Stage::Announce, &error);
             }
         }
@@ -107,153 +82,228 @@ impl Announcer {
 
     /// Fixes the time from which deaths are announced, before the bus can cause one.
     pub(super) async fn begin(&self) -> Result {
-        self.loaded(&mut *self.cursors.lock().await).await.map(drop)
+        self.loaded(&mut self.memory.lock().await.0).await.map(drop)
     }
 
     /// The first bus in a store begins at the present, so that earlier deaths are not announced.
-    async fn loaded<'c>(&self, cursors: &'c mut Option<Cursors>) -> Result<&'c mut Cursors> {
-        if let Some(cursors) = cursors {
-            return Ok(cursors);
+    async fn loaded<'t>(&self, times: &'t mut Option<Announced>) -> Result<&'t mut Announced> {
+        if let Some(times) = times {
+            return Ok(times);
         }
-        let initial: Timestamp = self.engine.asked_now().await?.before(LAGS[0]);
-        self.save_cursor(initial, Existing::Keep).await?;
-        let stored = self
-            .engine
-            .store
-            .state()
-            .read_state(StateKind::Announced)
-            .await?;
-        let saved = (stored.first()).and_then(|(_, body)| serde_json::from_str(body).ok());
-        let saved: Timestamp = saved.unwrap_or(initial);
-        Ok(cursors.insert(Cursors {
-            listed_to: [saved; 3],
-            saved,
-        }))
-    }
-
-    async fn save_cursor(&self, at: Timestamp, existing: Existing) -> Result {
         let store = self.engine.store.state();
-        store.save(StateKind::Announced, "", &at, existing).await
+        let initial: Timestamp = (self.engine.asked_now().await?).before(Duration::from_secs(1));
+        (store.save(StateKind::Announced, "", &initial, Existing::Keep)).await?;
+        Ok(times.insert(Announced::read(store, initial).await?))
     }
 
-    /// Announces the new deaths, and returns whether there were any.
+    /// Announces the new deaths, and returns whether there were any. It returns the error of a skipped death only if
+    /// there were no others, so that a manual run handles those first.
     pub(super) async fn check(&self) -> Result<bool> {
-        let (store, mut cursors) = (self.engine.store.admin(), self.cursors.lock().await);
-        let cursors: &mut Cursors = self.loaded(&mut cursors).await?;
-        let now: Timestamp = self.engine.asked_now().await?;
-        let groups: Vec<DeadGroup> = store.dead_groups(None, 1, MAX_ROWS).await?;
-        let mut has_announced = false;
-        for (lag, cursor) in LAGS.into_iter().zip(&mut cursors.listed_to) {
-            let next: Timestamp = now.before(lag);
-            // The minimum takes a cursor back after the clock has moved back.
-            let from: Timestamp = (*cursor).min(now);
-            let until: Timestamp = if lag == LAGS[0] { Timestamp::MAX } else { next };
-            let is_within =
-                |group: &&DeadGroup| from <= until.min(group.last_at) && group.first_at <= until;
-            for group in groups.iter().filter(is_within) {
-                let range = DeadRange {
-                    handler: group.handler.clone(),
-                    error_id: Some(group.error_id),
-                    died: from..=until,
-                };
-                has_announced |= self.announce_all(store, &Listing::Dead(range)).await?;
-            }
-            *cursor = from.max(next);
-        }
-        let last: Timestamp = cursors.listed_to[2];
-        if last < cursors.saved || last.since(cursors.saved) >= MINUTE {
-            self.save_cursor(last, Existing::Replace).await?;
-            cursors.saved = last;
-        }
-        Ok(has_announced)
+        let pass: Pass<'_> = self.pass().await?;
+        let error: Option<Error> = pass.error.filter(|_| !pass.has_progressed);
+        error.map_or(Ok(pass.has_progressed), Err)
     }
 
-    async fn announce_all(&self, store: &dyn AdminStore, listing: &Listing) -> Result<bool> {
-        let (mut after, mut has_announced): (Option<String>, bool) = (None, false);
+    async fn pass(&self) -> Result<Pass<'_>> {
+        let (engine, (times, passes)) = (&*self.engine, &mut *self.memory.lock().await);
+        let (times, now) = (self.loaded(times).await?, engine.asked_now().await?);
+        let mut pass = Pass {
+            engine,
+            now,
+            skipped_keys: HashSet::new(),
+            busy: Vec::new(),
+            cursor: now.before(CURSOR_LAG),
+            error: None,
+            has_progressed: false,
+        };
+        pass.announce_from(times.floor).await?;
+        *passes = passes.wrapping_add(1);
+        pass.queue_for_keys(*passes).await?;
+        times.advance(engine.store.state(), pass.cursor).await?;
+        Ok(pass)
+    }
+}
+
+struct Pass<'a> {
+    engine: &'a Engine,
+    now: Timestamp,
+    skipped_keys: HashSet<OrderingKey>,
+    /// The earliest deaths of each busy key.
+    busy: Vec<Vec<Death>>,
+    /// No skipped death is earlier.
+    cursor: Timestamp,
+    /// Why the first death was skipped. A short wait for a key is normal, and is no error.
+    error: Option<Error>,
+    has_progressed: bool,
+}
+
+/// A dead letter that is not marked as announced.
+struct Death {
+    dead: Delivery,
+    key: Option<OrderingKey>,
+    /// `None` if the dead letter needs only its mark.
+    event: Option<NewEvent>,
+}
+
+/// The result of one transaction. If none can begin, the pass ends with an error instead.
+enum Outcome {
+    Committed,
+    /// A dead letter has changed since it was listed.
+    Outdated,
+    Failed(Error),
+}
+
+impl Pass<'_> {
+    async fn announce_from(&mut self, floor: Timestamp) -> Result {
+        let (now, is_set_back) = (self.now, self.now < floor);
+        let recent: Option<Timestamp> = is_set_back.then(|| now.before(2 * INTERVAL));
+        let listing = Listing::Unannounced(recent.unwrap_or(floor));
+        let (mut after, mut outdated): (Option<String>, Vec<Delivery>) = (None, Vec::new());
         loop {
-            let mut page = store
-                .page(listing, after.as_deref(), EVENTS_AT_ONCE)
-                .await?;
-            // The failure of an announcement is not announced, so that no loop can arise.
-            page.items
-                .retain(|dead| dead.event_type != DeadLettered::TYPE);
-            let mut ids: Vec<EventId> = page.items.iter().map(id_of_death).collect();
-            ids.extend(page.items.iter().map(|dead| dead.id.event_id().clone()));
-            let stored = store
-                .events(EventSearch::Ids(&ids), 2 * EVENTS_AT_ONCE)
-                .await?
-                .items;
-            let stored: HashMap<&EventId, &Envelope> = stored
-                .iter()
-                .map(|one| (&one.envelope.id, &one.envelope))
-                .collect();
-            let mut by_key: BTreeMap<Option<&OrderingKey>, Vec<Death<'_>>> = BTreeMap::new();
-            for (dead, id) in page.items.iter().zip(&ids).rev() {
-                if !stored.contains_key(id) {
-                    let original = stored.get(dead.id.event_id()).copied();
-                    let death = Death { dead, id, original };
-                    by_key.entry(death.key()).or_default().push(death);
-                }
+            let store = self.engine.store.admin();
+            let mut page = store.page(&listing, after.as_deref(), PAGE).await?;
+            (page.items).retain(|dead| dead.died_at >= Some(floor) || dead.died_at <= Some(now));
+            let deaths: Vec<Death> = self.deaths(&page.items).await?;
+            // If listing the page again has changed nothing, repeating that would never end.
+            if !self.announce(deaths, page.items != outdated).await? {
+                outdated = page.items;
+            } else if page.next.is_none() {
+                return Ok(());
+            } else {
+                after = page.next;
             }
-            has_announced |= !by_key.is_empty();
-            let unkeyed: Vec<Death<'_>> = by_key.remove(&None).unwrap_or_default();
-            let series = unkeyed.chunks(1).chain(by_key.values().map(Vec::as_slice));
-            for series in Vec::from_iter(series).chunks(CONCURRENT_PUBLISHES) {
-                try_join_all(series.iter().map(|deaths| self.announce_in_order(deaths))).await?;
-            }
-            after = page.next;
-            if after.is_none() {
-                return Ok(has_announced);
-            }
+            // The in-memory store never yields by itself.
+            tokio::task::coop::consume_budget().await;
         }
     }
 
-    async fn announce_in_order(&self, deaths: &[Death<'_>]) -> Result {
-        for death in deaths {
-            self.announce(death).await?;
+    /// Prepares the events of those dead letters whose keys are not skipped.
+    async fn deaths(&mut self, letters: &[Delivery]) -> Result<Vec<Death>> {
+        let open = letters.iter().filter(|dead| !self.skips(dead.key.as_ref()));
+        let ids = open.flat_map(|dead| [announcement_id(dead), dead.id.event_id().clone()]);
+        let (ids, mut deaths): (Vec<EventId>, Vec<Death>) = (ids.collect(), Vec::new());
+        if ids.is_empty() {
+            return Ok(deaths);
+        }
+        let store = self.engine.store.admin();
+        let stored = store.events(EventSearch::Ids(&ids), 2 * PAGE).await?.items;
+        let stored: HashMap<&EventId, &Envelope> =
+            (stored.iter().map(|one| (&one.envelope.id, &one.envelope))).collect();
+        for dead in letters {
+            let original: Option<&Envelope> = stored.get(dead.id.event_id()).copied();
+            // A delayed delivery has no key until it is due.
+            let key: Option<OrderingKey> = original.map_or(&dead.key, |event| &event.key).clone();
+            let event = match () {
+                () if self.skips(key.as_ref()) => continue,
+                // The failure of an announcement is not announced, so that no loop can arise.
+                () if dead.event_type == DeadLettered::TYPE => Ok(None),
+                () if stored.contains_key(&announcement_id(dead)) => Ok(None),
+                () => announcement(self.engine, dead, key.clone(), original),
+            };
+            let dead: Delivery = dead.clone();
+            match event {
+                Ok(event) => deaths.push(Death { dead, key, event }),
+                Err(error) => self.skip(&dead, key, error),
+            }
+        }
+        Ok(deaths)
+    }
+
+    /// Announces a page. With `may_list_again`, it returns `false` as soon as the page proves outdated.
+    async fn announce(&mut self, page: Vec<Death>, may_list_again: bool) -> Result<bool> {
+        if page.is_empty() {
+            return Ok(true);
+        }
+        match self.commit(&page, PAGE_LOCK_TIMEOUT).await? {
+            Outcome::Committed => return Ok(true),
+            Outcome::Outdated if may_list_again => return Ok(false),
+            _ => {}
+        }
+        let mut parts: BTreeMap<Result<OrderingKey, usize>, Vec<Death>> = BTreeMap::new();
+        for (index, death) in page.into_iter().enumerate() {
+            let part = parts.entry(death.key.clone().ok_or(index));
+            part.or_default().push(death);
+        }
+        for part in parts.into_values() {
+            let error: Error = match self.commit(&part, PART_LOCK_TIMEOUT).await? {
+                Outcome::Committed => continue,
+                Outcome::Outdated if may_list_again => return Ok(false),
+                Outcome::Outdated => Error::store("a listed dead letter cannot be marked", None),
+                Outcome::Failed(error) => error,
+            };
+            let is_busy: bool = is_contention(&error) && self.busy.len() < PAGE;
+            self.skip(&part[0].dead, part[0].key.clone(), error);
+            self.busy.extend(is_busy.then_some(part));
+        }
+        Ok(true)
+    }
+
+    fn skips(&self, key: Option<&OrderingKey>) -> bool {
+        key.is_some_and(|key| self.skipped_keys.contains(key))
+    }
+
+    fn skip(&mut self, dead: &Delivery, key: Option<OrderingKey>, error: Error) {
+        let died_at: Timestamp = dead.died_at.unwrap_or(dead.due_at);
+        self.cursor = self.cursor.min(died_at);
+        self.skipped_keys.extend(key);
+        if !is_contention(&error) || self.now.since(died_at) > MINUTE {
+            self.error.get_or_insert(error);
+        }
+    }
+
+    async fn queue_for_keys(&mut self, first: usize) -> Result {
+        let mut busy: Vec<Vec<Death>> = std::mem::take(&mut self.busy);
+        let first: usize = first.checked_rem(busy.len()).unwrap_or(0);
+        busy.rotate_left(first);
+        for part in busy {
+            if let Outcome::Failed(_) = self.commit(&part, QUEUE_LOCK_TIMEOUT).await? {
+                break;
+            }
+            // The key's later deaths were skipped too, and need another pass.
+            self.has_progressed = true;
+            self.engine.dead_letters.notify_one();
         }
         Ok(())
     }
 
-    async fn announce(&self, death: &Death<'_>) -> Result {
-        let Death { dead, id, original } = *death;
-        let unknown = || ErrorInfo::of(&Error::non_retryable("the error was not recorded"));
-        let letter = DeadLettered {
-            handler: dead.id.handler().clone(),
-            event_id: dead.id.event_id().clone(),
-            event_type: dead.event_type.clone(),
-            key: death.key().cloned(),
-            attempts: dead.attempts,
-            error: dead.error.clone().unwrap_or_else(unknown),
-            died_at: dead.died_at.unwrap_or(dead.due_at),
-            is_parked: dead.is_parked,
+    /// Announces the deaths in one transaction. It waits for their keys before it locks their dead letters.
+    async fn commit(&mut self, deaths: &[Death], lock_timeout: Duration) -> Result<Outcome> {
+        let (engine, now, began) = (
+            self.engine,
+            self.engine.now(),
+            self.engine.clock.monotonic(),
+        );
+        let events = deaths.iter().filter_map(|death| death.event.clone());
+        let events = events.map(|event| NewEvent {
+            due_at: now,
+            ..event
+        });
+        let mut batch = AppendBatch::new(events.collect(), now);
+        let letters: Vec<&Delivery> = deaths.iter().map(|death| &death.dead).collect();
+        let capabilities = engine.store.backend().capabilities();
+        let options = capabilities.timer_transaction(Some(lock_timeout));
+        let mut transaction = engine.store.begin(&options).await?;
+        let marked: Result<bool> = match engine.append_in(&mut transaction, &mut batch, &[]).await {
+            Ok(()) => {
+                engine
+                    .store
+                    .mark_announced(&mut transaction, &letters)
+                    .await
+            }
+            Err(error) => Err(error),
         };
-        let publish = Publish::alone(&self.engine, &self.engine.store, Draft::of(&letter));
-        let publish = publish
-            .global_id(id.to_string())
-            .occurred_at(letter.died_at);
-        match original {
-            Some(event) => publish.caused_by(event),
-            None => publish,
+        if !matches!(marked, Ok(true)) {
+            // A failed rollback leaves nothing behind either: the store drops the connection.
+            drop(transaction.rollback().await);
+            return Ok(marked.map_or_else(Outcome::Failed, |_| Outcome::Outdated));
         }
-        .await
-        .map(drop)
+        if let Err(error) = transaction.commit().await {
+            return Ok(Outcome::Failed(error.into()));
+        }
+        self.has_progressed |= !batch.events.is_empty();
+        engine.report_committed(&batch, began);
+        Ok(Outcome::Committed)
     }
-}
-
-/// Ids are stored, so this format never changes.
-fn id_of_death(dead: &Delivery) -> EventId {
-    let handler: u64 = stable_hash(dead.id.handler().as_str());
-    // An id can be used again after its event was purged.
-    let event: u64 = stable_hash(&format!(
-        "{} {}",
-        dead.id.event_id(),
-        dead.stored_at.as_micros()
-    ));
-    EventId::stored(format!(
-        "dead-lettered:{handler:016x}{event:016x}:{}",
-        dead.claims
-    ))
 }
 
 impl DeadLettered {

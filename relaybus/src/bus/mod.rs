@@ -358,7 +358,9 @@ impl<S: EventStore> RelayBus<S> {
     /// the actions that fix them. It covers all workers that use the store, not only this bus.
     #[must_use]
     pub fn admin(&self) -> Admin {
-        Admin::new(self.engine.store.clone(), self.engine.clock.clone())
+        let mut admin = Admin::new(self.engine.store.clone(), self.engine.clock.clone());
+        admin.engine = Arc::downgrade(&self.engine);
+        admin
     }
 
     /// Returns the registered handlers and routes, sorted by id. A route is listed once for each of its event types.

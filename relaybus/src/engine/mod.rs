@@ -16,6 +16,7 @@ mod key_wait;
 mod middleware;
 mod options;
 mod other_workers;
+mod own_transaction;
 mod payload_keys;
 mod registration;
 mod repeated_warning;

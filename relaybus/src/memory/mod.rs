@@ -283,6 +283,14 @@ impl EventStore for MemoryStore {
         Ok(handle.timers_of(&self.shared)?.take(names, now))
     }
 
+    async fn mark_announced<'c>(
+        &'c self,
+        handle: &'c mut MemoryTransaction,
+        letters: &'c [&'c crate::store::operate::Delivery],
+    ) -> Result<bool> {
+        Ok(handle.mark_announced(letters))
+    }
+
     async fn complete_in(
         &self,
         transaction: &mut MemoryTransaction,

@@ -64,6 +64,7 @@ pub(super) struct Delivery {
     /// The kind of its error; it counts only while the delivery is dead.
     pub(super) error_id: Option<ErrorId>,
     pub(super) failures: Vec<Failure>,
+    pub(super) is_announced: bool,
 }
 
 /// An event with its deliveries: unfinished, dead and, where a history is kept, completed.
@@ -355,6 +356,7 @@ impl State {
             last_error: None,
             error_id: None,
             failures: Vec::new(),
+            is_announced: false,
         });
         let key = row.key.as_ref();
         if key.is_none() && !row.event.headers.is_empty() {

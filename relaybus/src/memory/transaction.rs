@@ -27,6 +27,7 @@ use crate::clock::Timestamp;
 use crate::error::{Error, Result};
 use crate::event::EventId;
 use crate::handler_id::HandlerId;
+use crate::store::operate::Delivery;
 use crate::store::timers::unsupported;
 use crate::store::{
     AppendBatch, AppendOutcome, Appended, CommitError, Completed, Database, HandleOf, Lends,
@@ -50,6 +51,7 @@ pub struct MemoryTransaction {
     /// What is staged under each id, for the answers to appends.
     staged: HashMap<EventId, StagedId>,
     completed: Vec<(Completed, Timestamp)>,
+    announced: Vec<Delivery>,
     on_commit: Vec<Box<dyn FnOnce() + Send>>,
     /// Set by the first append.
     publisher: Option<OpenPublisher>,
@@ -80,6 +82,7 @@ impl MemoryTransaction {
             events: Vec::new(),
             staged: HashMap::new(),
             completed: Vec::new(),
+            announced: Vec::new(),
             on_commit: Vec::new(),
             publisher: None,
         }
@@ -199,6 +202,12 @@ impl MemoryTransaction {
         }
     }
 
+    /// Stages the marks, and returns whether all the dead letters can get one. The commit checks that again.
+    pub(super) fn mark_announced(&mut self, letters: &[&Delivery]) -> bool {
+        self.announced.extend(letters.iter().copied().cloned());
+        self.shared.lock().unannounced(&self.announced).is_some()
+    }
+
     /// Applies everything, or nothing. The answer is whether something became due.
     fn apply(mut self) -> std::result::Result<bool, CommitError> {
         // From the last, so that the end of a run gives nothing back that is completed here too.
@@ -214,6 +223,11 @@ impl MemoryTransaction {
         }
         for (event, _) in &mut self.events {
             check_id_again(&state, event).map_err(CommitError::RolledBack)?;
+        }
+        let conflict = || CommitError::RolledBack(Error::SerializationFailure { source: None });
+        for place in state.unannounced(&self.announced).ok_or_else(conflict)? {
+            let status = state.delivery(place).map(|(_, letter)| letter.status);
+            state.set_status(place, status, |letter| letter.is_announced = true);
         }
         for (completed, now) in &self.completed {
             if let Ok(place) = state.fence(&completed.lease) {

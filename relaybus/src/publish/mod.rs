@@ -4,6 +4,7 @@
 //! database, so a rejected event leaves the caller's transaction usable. It rejects events that fail validation, have
 //! an invalid ordering key or contain text that cannot be stored, and, if configured, events with no handler or route.
 
+mod announcement;
 mod append;
 mod batch;
 mod draft;
@@ -13,6 +14,7 @@ mod shape;
 mod target;
 mod timer;
 
+pub(crate) use announcement::{announcement, announcement_id};
 pub use batch::EventBatch;
 pub(crate) use draft::Draft;
 pub use request::{Publish, PublishAll, PublishReceipt};

@@ -20,6 +20,7 @@ use super::{
 };
 use crate::clock::Timestamp;
 use crate::error::{Error, Result};
+use crate::store::operate::Delivery;
 
 /// The [`Family`] of the type-erased [`AnyStore`]. A family is a marker type that determines which transaction types a
 /// store accepts. `AnyStore` accepts only [`AnyTransaction`].
@@ -289,6 +290,11 @@ trait DynStore: Send + Sync {
         names: &'a [&'a str],
         now: Timestamp,
     ) -> BoxFuture<'a, Result<Vec<StoredTimer>>>;
+    fn mark_announced<'a>(
+        &'a self,
+        transaction: &'a mut AnyTransaction,
+        letters: &'a [&'a Delivery],
+    ) -> BoxFuture<'a, Result<bool>>;
     fn complete_in<'a>(
         &'a self,
         transaction: &'a mut AnyTransaction,
@@ -379,6 +385,17 @@ impl<S: EventStore> DynStore for Erased<S> {
         })
     }
 
+    fn mark_announced<'a>(
+        &'a self,
+        transaction: &'a mut AnyTransaction,
+        letters: &'a [&'a Delivery],
+    ) -> BoxFuture<'a, Result<bool>> {
+        Box::pin(async move {
+            let handle = transaction_of::<S>(transaction)?.handle();
+            self.0.mark_announced(handle, letters).await
+        })
+    }
+
     fn complete_in<'a>(
         &'a self,
         transaction: &'a mut AnyTransaction,
@@ -459,6 +476,14 @@ impl EventStore for AnyStore {
         now: Timestamp,
     ) -> impl Future<Output = Result<Vec<StoredTimer>>> + Send {
         self.store.take_timers(transaction, names, now)
+    }
+
+    fn mark_announced<'a>(
+        &'a self,
+        transaction: &'a mut AnyTransaction,
+        letters: &'a [&'a Delivery],
+    ) -> impl Future<Output = Result<bool>> + Send {
+        self.store.mark_announced(transaction, letters)
     }
 
     fn complete_in<'a>(

@@ -114,11 +114,13 @@
 //! | An earlier delivery is requeued or added | It runs, because only later deliveries are blocked. It can be parked too. |
 //! | A session that does not park claims the key | It is blocked too: the state belongs to the dead letter. |
 //! | A repeated or late settlement | Parking ends the claim, so the fencing token no longer matches. |
-//! | A purge, `RunNow`, `GiveUp` or a clock correction | They skip a parked dead letter. `GiveUp` never parks. |
+//! | A purge, `RunNow`, `GiveUp` or a clock correction | They skip a parked dead letter. |
+//! | `GiveUp` parks a delivery behind its key's head | The earlier deliveries run, and the later ones wait. |
 //! | A hand-over | The dead letter moves no later than the deliveries that it blocks, and stays parked. |
 
 mod admin;
 mod alarm;
+pub(crate) mod announced;
 mod any;
 mod append;
 mod claim;
@@ -342,6 +344,25 @@ pub trait EventStore: Send + Sync + 'static {
         _now: Timestamp,
     ) -> impl Future<Output = Result<Vec<timers::StoredTimer>>> + Send {
         std::future::ready(Err(timers::unsupported(self.parts().backend.name())))
+    }
+
+    /// Records on dead letters that their deaths are announced, so that [`Listing::Unannounced`](operate::Listing::Unannounced)
+    /// omits them. `handle` belongs to a transaction from [`begin`](Self::begin). Returns `false` if one of them is already
+    /// marked, or has been changed or deleted since it was listed. The caller must then roll back.
+    ///
+    /// A concurrent change of these dead letters must wait for the transaction and then apply, or make the transaction fail.
+    /// A hand-over keeps the mark, and a requeue ends it.
+    ///
+    /// # Errors
+    /// The default implementation returns `RELAYBUS_CONFIGURATION`.
+    fn mark_announced<'c>(
+        &'c self,
+        _handle: <Self::Family as Family>::Handle<'c>,
+        _letters: &'c [&'c operate::Delivery],
+    ) -> impl Future<Output = Result<bool>> + Send {
+        std::future::ready(Err(crate::Error::configuration(
+            "this store cannot announce dead letters: implement `EventStore::mark_announced`",
+        )))
     }
 
     /// Completes a delivery inside its handler's transaction. Any result other than [`Settled::Applied`] means that

@@ -31,6 +31,8 @@ pub enum StateKind {
     Position = 10,
     /// The time up to which dead letters have been announced.
     Announced = 11,
+    /// The time before which no death is announced.
+    AnnouncedFloor = 12,
 }
 
 impl dyn StateStore + '_ {

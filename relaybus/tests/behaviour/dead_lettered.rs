@@ -53,7 +53,7 @@ async fn late_deaths_and_those_during_an_outage_are_announced_but_earlier_ones_a
     let first = watcher();
     first.start().await.unwrap();
     pass(secs(3_600)).await;
-    for (late, within) in [(0, 7), (10, 20), (300, 310)] {
+    for (late, within) in [(0, 7), (10, 7), (3_000, 7)] {
         let announced: usize = seen.count();
         die(
             &store,
@@ -75,7 +75,24 @@ async fn late_deaths_and_those_during_an_outage_are_announced_but_earlier_ones_a
             .into_iter()
             .map(|one| one.key.unwrap().to_string()),
     );
-    assert_eq!(keys, ["late 0", "late 10", "late 300", "outage"]);
+    assert_eq!(keys, ["late 0", "late 10", "late 3000", "outage"]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn deaths_are_announced_after_the_clock_was_ahead_at_the_first_start() {
+    let (store, seen) = (MemoryStore::new(), Seen::default());
+    die(&store, start_time().after(secs(3_600)), "before").await;
+    for now in [start_time().after(secs(86_400)), start_time()] {
+        let bus = bus_at(&store, now).handler(alerts(&seen));
+        die(&store, now.before(secs(2)), &now.to_string()).await;
+        bus.build().unwrap().drain().await.unwrap();
+    }
+    let keys = Vec::from_iter(
+        seen.all()
+            .into_iter()
+            .map(|one| one.key.unwrap().to_string()),
+    );
+    assert_eq!(keys, [start_time().to_string()]);
 }
 
 #[tokio::test(start_paused = true)]

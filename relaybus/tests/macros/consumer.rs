@@ -108,7 +108,7 @@ fn handler_options_come_from_the_attribute() {
     );
     assert_eq!(ship.options.concurrency, Some(4));
     assert_eq!(ship.options.order, Order::Replay);
-    assert_eq!(ship.options.on_dead, relaybus::OnDead::Release);
+    assert_eq!(ship.options.on_dead, Some(relaybus::OnDead::Release));
 
     let never = entry("macros::consumer::never").unwrap();
     assert_eq!(never.options.retry.attempts, Some(Attempts::Limited(5)));

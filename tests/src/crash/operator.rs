@@ -175,7 +175,7 @@ fn next_action(number: u32, rng: &mut fastrand::Rng) -> Action {
         3 | 4 => Action::Resume(whole_handler()),
         0 | 7 => Action::requeue(DeadLetters::of(HANDLER)).spread(spread),
         2 | 8 => Action::run_retries(Retries::of(HANDLER)).spread(spread),
-        6 => Action::give_up_retries(Retries::of(HANDLER)),
+        6 => Action::give_up_retries(Retries::of(HANDLER)).release(),
         _ => purge(),
     }
 }

@@ -33,7 +33,7 @@ mod stopped_bus;
 mod subscriptions;
 mod timers;
 
-use customers::{dead_letters, erasure, key_rate};
+use customers::{announcements, dead_letters, erasure, give_up, key_rate};
 use subscriptions::{joins, owed, questions, races, receivers};
 
 /// One test for each scenario on the store that `TestDatabase::$store` creates.
@@ -91,6 +91,14 @@ macro_rules! on {
             receivers::a_routes_backfill_skips_received_events
             joins::three_first_handlers_get_overdue_events_in_the_order_of_their_due_times
             joins::a_backfill_keeps_the_delayed_events_that_another_handler_moves
+            announcements::a_dead_letter_that_goes_after_it_was_listed_is_not_announced
+            announcements::no_action_misses_a_dead_letter_that_is_being_announced
+            announcements::a_hand_over_repeats_no_announcement
+            announcements::a_key_that_cannot_be_sealed_delays_only_its_own_announcements
+            announcements::a_page_of_deaths_takes_one_transaction_and_is_not_read_again
+            announcements::the_floor_and_the_cursor_serve_both_releases
+            announcements::a_failed_alert_parks_its_key_only_on_request
+            give_up::giving_up_keeps_the_order_of_a_handler_that_parks
             dead_letters::every_death_is_announced_once_among_several_buses
             dead_letters::drain_handles_the_announcements_of_its_own_dead_letters
             dead_letters::concurrent_announcements_keep_the_order_of_each_key
@@ -197,6 +205,7 @@ on_durable! { sqlite:
 }
 #[cfg(feature = "postgres")]
 with_late_events! { on_durable, postgres:
+    announcements::an_open_transaction_delays_only_the_announcements_of_its_key
     subscriptions::a_transaction_with_an_old_snapshot_publishes_to_a_new_subscription
     timers::firing_a_timer_does_not_deadlock_with_a_transaction_that_cancels_it
     timers::a_timer_fires_although_publishers_keep_its_ordering_key_locked
@@ -204,5 +213,6 @@ with_late_events! { on_durable, postgres:
 }
 #[cfg(feature = "mongodb")]
 with_late_events! { on_durable, mongodb:
+    announcements::an_open_transaction_delays_only_the_announcements_of_its_key
     timers::a_publisher_with_a_wrong_clock_schedules_by_the_servers_clock
 }

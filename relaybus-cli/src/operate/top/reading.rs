@@ -112,7 +112,12 @@ impl Reading {
             List::Deliveries(deliveries) => {
                 rows.extend(deliveries.iter().map(|one| self.row_of(one)))
             }
-            List::Keys(keys) => rows.extend(keys.iter().map(|held| self.row_of(&held.first))),
+            List::Keys(keys) => rows.extend(keys.iter().map(|held| {
+                // In this list, the operator gives up in order to unblock the key.
+                let mut row: Row = self.row_of(&held.first);
+                row.actions = row.actions.into_iter().map(Action::release).collect();
+                row
+            })),
             List::Dead(kinds) => rows.extend(kinds.iter().map(|kind| Row {
                 name: format!("{}#{}", kind.handler, kind.id),
                 detail: Detail::Delivery(kind.newest.id.clone()),
@@ -147,9 +152,7 @@ impl Reading {
                 Action::RunNow {
                     delivery: id.clone(),
                 },
-                Action::GiveUp {
-                    delivery: id.clone(),
-                },
+                Action::give_up(id.clone()),
                 self.toggle(PauseTarget {
                     handler: id.handler().clone(),
                     key: key.clone(),

@@ -11,6 +11,7 @@
 //! `ClientSession`, and on a reused one the store cannot tell whether a command is the transaction's first. A handler
 //! does wait for the publishers of its own process: see `key_locks`.
 
+mod announced;
 pub(super) mod insert_batcher;
 mod plan;
 mod positions;

@@ -20,7 +20,7 @@
 //! | `u` or `d` | delivery | the due time: `u` without `k`, `d` with `k`; renamed to `v` once it is dead or completed |
 //! | `q`, `tn` | delivery | the queue, unless it is the default one; the tenant, only in the high-priority queue |
 //! | `pv` | delivery | the previous due time, while the delivery is a parked dead letter |
-//! | `y` | delivery | set if the delivery is deliberately scheduled for later, by a delay or a retry |
+//! | `y` | delivery | set if the delivery is deliberately scheduled for later, by a delay or a retry; see also `append::announced` |
 //! | `c`, `a`, `err` | delivery | the claim counter (the number of ended claims), the attempts, the last error |
 //! | `x`, `z` | delivery | when it was dead-lettered; when it completed |
 //! | `e` | delivery | the id of its error group, while it is a dead letter |

@@ -15,7 +15,7 @@ use relaybus::{Result, clock::Timestamp};
 
 use super::Operator;
 use crate::mongodb::connection::commands::{Commands, id_parts};
-use crate::mongodb::dispatch::settle::dead_letter_update;
+use crate::mongodb::dispatch::settle::{dead_letter_update, park_update};
 use crate::mongodb::encoding::documents::{
     Row, bucket_of, due_field, event_id, lane, queue_fields, separate_id, without_delivery,
 };
@@ -73,13 +73,21 @@ impl Operator {
         commands: &mut Commands<'_>,
         delivery: &Delivery,
         error: &str,
+        parks: bool,
         now: Timestamp,
     ) -> Result<usize> {
         let Some(row) = self.pending(commands, delivery).await? else {
             return Ok(0);
         };
-        let due = due_field(row.key.as_ref());
-        let change = dead_letter_update(delivery.id.handler(), due, error, now);
+        let change = match parks {
+            true => park_update(delivery.id.handler(), row.due, error, now),
+            false => dead_letter_update(
+                delivery.id.handler(),
+                due_field(row.key.as_ref()),
+                error,
+                now,
+            ),
+        };
         commands
             .update(vec![(doc! { "_id": row.id }, change)])
             .await

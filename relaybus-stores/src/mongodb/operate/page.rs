@@ -113,6 +113,10 @@ fn index_ranges(listing: &Listing) -> Vec<IndexRange> {
             direction: -1,
             ..forwards("errors", range_filter(range), &["e", "x", "n"])
         }],
+        Listing::Unannounced(since) => {
+            let filter = doc! { "y": { "$in": [null, true] }, "x": { "$gte": since.as_micros() } };
+            vec![forwards("unannounced", filter, &["x", "n"])]
+        }
         Listing::DeadInOrder(range) => {
             let mut filter = range_filter(range);
             filter.insert("n", any);

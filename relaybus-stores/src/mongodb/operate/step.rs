@@ -103,7 +103,9 @@ impl Operator {
                 }
                 Change::DiscardPending(all) => self.discard(commands, all, is_pending).await?,
                 Change::RunNow(delivery) => self.run_now(commands, delivery, now).await?,
-                Change::GiveUp(one, error) => self.give_up(commands, one, error, now).await?,
+                Change::GiveUp(one, error, parks) => {
+                    self.give_up(commands, one, error, *parks, now).await?
+                }
                 Change::Deliver(to, events) => self.deliver(commands, to, events, now).await?,
                 Change::Pause(pause) => self.pause(commands, pause).await?,
                 Change::Resume(target) | Change::EndPause(target) => {

@@ -27,7 +27,15 @@ const IDLE_KEY_SECONDS: i32 = 7 * 86_400;
 /// The timeout of an index build. It is long because a dropped index must be rebuilt over all stored documents.
 const INDEX_BUILD_TIMEOUT: Duration = Duration::from_secs(3_600);
 /// The indexes that startup, publishing and claiming do not need. Without them, purges and admin queries are slower.
-const OPTIONAL: [&str; 6] = ["dead", "age", "dead_order", "failing", "history", "idle"];
+const OPTIONAL: [&str; 7] = [
+    "dead",
+    "unannounced",
+    "age",
+    "dead_order",
+    "failing",
+    "history",
+    "idle",
+];
 
 impl Schema {
     pub(crate) async fn setup(self: &Arc<Self>, goal: Goal) -> Result<()> {
@@ -202,6 +210,7 @@ impl Schema {
             partial("next_keyed", &["h", "d", "l", "n"], &["d"]),
             partial("order", &["h", "k", "n", "l"], &["k", "l"]),
             partial("dead", &["x"], &["x"]),
+            partial("unannounced", &["y", "x", "n"], &["x"]),
             partial("age", &["at", "n"], &["at"]),
             partial("errors", &["h", "e", "x", "n"], &["e"]),
             partial("dead_order", &["h", "n", "e", "x"], &["e", "n"]),

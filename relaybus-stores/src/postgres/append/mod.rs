@@ -21,6 +21,7 @@
 //!   that the row lists the handler.
 
 mod add_handlers;
+mod announced;
 pub(super) mod atomicity;
 pub(super) mod contended_keys;
 mod detached;

@@ -37,16 +37,16 @@ const LIST_TIMEOUT: Duration = Duration::from_secs(10);
 type Rows = Vec<Vec<PgValue<'static>>>;
 
 /// A statement for the caller's transaction.
-struct Call<'a> {
+pub(super) struct Call<'a> {
     /// Names the operation in error messages.
-    what: &'static str,
-    statement: &'a Statement,
+    pub(super) what: &'static str,
+    pub(super) statement: &'a Statement,
     /// The statement's parameters except the last, `required`. `run_checked` appends that one, which tells the
     /// statement how to check the caller's transaction.
-    values: Values<'a>,
-    columns: &'static [PgColumn],
-    prepares: bool,
-    event: Option<&'a NewEvent>,
+    pub(super) values: Values<'a>,
+    pub(super) columns: &'static [PgColumn],
+    pub(super) prepares: bool,
+    pub(super) event: Option<&'a NewEvent>,
 }
 
 impl Publisher {
@@ -132,7 +132,11 @@ impl Publisher {
 
     /// Runs a timer statement in the caller's transaction. Makes the same checks as an append that the transaction is
     /// still open (see `append/atomicity`), so that a timer cannot commit without the caller's data.
-    async fn run_checked(&self, handle: &mut PgHandle<'_>, mut call: Call<'_>) -> Result<Rows> {
+    pub(super) async fn run_checked(
+        &self,
+        handle: &mut PgHandle<'_>,
+        mut call: Call<'_>,
+    ) -> Result<Rows> {
         if let Some(state) = handle.state()
             && std::mem::replace(&mut state.call_in_progress, true)
         {

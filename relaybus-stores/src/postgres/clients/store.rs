@@ -7,6 +7,7 @@ use std::sync::Arc;
 use relaybus::Result;
 use relaybus::clock::Timestamp;
 use relaybus::store::operate::Answer;
+use relaybus::store::operate::Delivery;
 use relaybus::store::subscriptions::Versioned;
 use relaybus::store::timers::{StoredTimer, TimerFound, TimerWrite};
 use relaybus::store::{
@@ -203,6 +204,14 @@ impl<P: PgClientPool> EventStore for ClientStore<P> {
         now: Timestamp,
     ) -> Result<Vec<StoredTimer>> {
         self.postgres().take_timers(handle, names, now).await
+    }
+
+    async fn mark_announced<'c>(
+        &'c self,
+        handle: PgHandle<'c>,
+        letters: &'c [&'c Delivery],
+    ) -> Result<bool> {
+        self.postgres().mark_announced(handle, letters).await
     }
 
     async fn complete_in(

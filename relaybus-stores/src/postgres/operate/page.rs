@@ -59,6 +59,10 @@ fn statement<'s>(
             let binds = range_binds(range, cursor.error_id);
             (&sql.page_dead, bind_after(binds, last))
         }
+        Listing::Unannounced(since) => {
+            let last = last.max((*since, i64::MIN));
+            (&sql.page_unannounced, bind_after(Binds::default(), last))
+        }
         Listing::DeadInOrder(range) => {
             let binds = range_binds(range, i32::MIN).bind("sequence", cursor.sequence);
             (&sql.page_dead_in_order, binds.bind("id", cursor.id))

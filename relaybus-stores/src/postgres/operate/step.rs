@@ -196,6 +196,7 @@ impl<'a> PreparedStep<'a> {
     /// Makes the changes of one transaction of an admin action. Returns the number of affected rows and whether work is
     /// left for another transaction, or `None` if an affected row is locked.
     async fn apply(&mut self) -> sqlx::Result<Option<(usize, bool)>> {
+        self.lock_dead().await?;
         let (store, sql, connection) = (self.store, &self.store.db.sql, &mut self.connection);
         // The tables refer to handlers by numbers, which start at 1. An unknown handler maps to 0, and so matches no
         // row.
@@ -220,10 +221,11 @@ impl<'a> PreparedStep<'a> {
                     let binds = pending_binds(delivery, now);
                     connection.rows(&sql.run_now, binds).await?.len()
                 }
-                Change::GiveUp(delivery, error) => {
+                Change::GiveUp(delivery, error, parks) => {
                     let binds = pending_binds(delivery, now)
                         .bind("error", error)
-                        .bind("error_id", ErrorId::of(delivery.id.handler(), error).0);
+                        .bind("error_id", ErrorId::of(delivery.id.handler(), error).0)
+                        .bind("parks", *parks);
                     connection.rows(&sql.give_up, binds).await?.len()
                 }
                 Change::Deliver(to, ids) => deliver(sql, connection, ids, number(to), now).await?,
@@ -261,6 +263,19 @@ impl<'a> PreparedStep<'a> {
             };
         }
         Ok(Some((affected, has_more)))
+    }
+
+    async fn lock_dead(&mut self) -> sqlx::Result<()> {
+        let ids: Vec<i64> = match &self.step.changes[..] {
+            [(Change::Requeue(all), _)] => all.iter().map(|(one, _)| one.position).collect(),
+            [(Change::Discard(all), _)] => all.iter().map(|one| one.position).collect(),
+            _ => return Ok(()),
+        };
+        let (statement, binds) = (
+            &self.store.db.sql.lock_dead,
+            Binds::default().bind("ids", ids),
+        );
+        self.connection.rows(statement, binds).await.map(drop)
     }
 }
 

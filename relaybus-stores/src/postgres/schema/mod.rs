@@ -284,6 +284,12 @@ pub(super) const REVISIONS: &[&[Step]] = &[
             "ALTER TABLE {events} ADD COLUMN IF NOT EXISTS xid xid8; ALTER TABLE {events} ALTER xid SET DEFAULT pg_current_xact_id()",
         ),
         Step::Alter("ALTER TABLE {subscriptions} ADD COLUMN IF NOT EXISTS details text"),
+        // The time of the death that was last announced: see `append/announced.rs`.
+        Step::Alter("ALTER TABLE {deliveries} ADD COLUMN IF NOT EXISTS announced timestamptz"),
+        index(
+            "{unannounced}",
+            "{deliveries} (updated_at, id) WHERE dead > false AND announced IS DISTINCT FROM updated_at",
+        ),
     ],
 ];
 

@@ -27,7 +27,8 @@ WITH found AS MATERIALIZED (
 
 -- name: requeue_dead
 {>unchanged_dead}
-UPDATE {deliveries} t SET dead = false, attempts = 0, claims = t.claims + 1, error_id = NULL, available_at = (:due::timestamptz[])[f.place]{>unparks}
+UPDATE {deliveries} t SET dead = false, attempts = 0, claims = t.claims + 1, error_id = NULL, announced = NULL,
+  available_at = (:due::timestamptz[])[f.place]{>unparks}
 FROM found f WHERE t.ctid = f.tid AND t.claims = f.claims RETURNING 1
 
 -- name: discard_dead
@@ -63,8 +64,9 @@ UPDATE {deliveries} t SET available_at = :now, updated_at = :now, claims = t.cla
 WHERE {>unchanged_pending} AND t.available_at > :now RETURNING 1
 
 -- name: give_up
--- binds: handler due_at id claims now error error_id
-UPDATE {deliveries} t SET dead = true, updated_at = :now, claims = t.claims + 1, last_error = :error::json, error_id = :error_id{>unparks}
+-- binds: handler due_at id claims now error error_id parks
+UPDATE {deliveries} t SET dead = true, updated_at = :now, claims = t.claims + 1, last_error = :error::json, error_id = :error_id,
+  parked = nullif(:parks::boolean, false)
 WHERE {>unchanged_pending} RETURNING 1
 
 -- name: pause

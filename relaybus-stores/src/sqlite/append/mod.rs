@@ -13,6 +13,7 @@
 //! rolled back to a savepoint. The transaction holds the write lock, so the result of looking up an id stays valid
 //! until the insert.
 
+mod announced;
 mod shared_commits;
 pub(super) mod timers;
 

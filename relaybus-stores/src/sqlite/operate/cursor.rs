@@ -11,8 +11,8 @@ pub(super) struct PageCursor {
     pub(super) error_id: i32,
     pub(super) at: i64,
     pub(super) seq: i64,
-    /// The ordering key if the page's last row is a follower, because followers are listed by key. Otherwise it is
-    /// empty.
+    /// The ordering key if the page's last row is a follower, because followers are listed by key. In a list of all
+    /// handlers, it is the handler. Otherwise it is empty.
     pub(super) key: String,
 }
 

@@ -23,6 +23,7 @@ pub(super) async fn page(
         Listing::Failing(_) => "f",
         Listing::Dead(_) => "d",
         Listing::DeadInOrder(_) => "o",
+        Listing::Unannounced(_) => "a",
     };
     let after = PageCursor::read(list, after)?;
     let (due_at, key, seq) = match &after {
@@ -39,6 +40,21 @@ pub(super) async fn page(
         Listing::Key(handler, key) => (&sql.page_key, of(handler).with("key", key.as_str())),
         Listing::Failing(handler) => (&sql.page_failing, of(handler).with("due_at", due_at)),
         Listing::DeadInOrder(range) => (&sql.page_dead_in_order, range_binds(range, i32::MIN)),
+        Listing::Unannounced(since) => {
+            let (died_at, seq) = (due_at, seq).max((since.as_micros(), i64::MIN));
+            let binds = Binds::default()
+                .with("died_at", died_at)
+                .with("handler", key);
+            let binds = binds.with("seq", seq).with("limit", rows_for(limit));
+            let mut rows = store
+                .fetch(&sql.page_unannounced, binds, with_cursor)
+                .await?;
+            // Several handlers' dead letters of one event can have the same time.
+            for (dead, cursor) in &mut rows {
+                cursor.key = dead.id.handler().to_string();
+            }
+            return Ok(page_of(list, rows, limit));
+        }
         Listing::Dead(range) => return page_by_error_group(store, list, range, after, limit).await,
     };
     let binds = binds.with("seq", seq).with("limit", rows_for(limit));

@@ -98,15 +98,17 @@ async fn change(
                 let binds = pending_binds(delivery).with("now", now.as_micros());
                 (vec![Call::new(&sql.run_now, binds)], 0..2)
             }
-            Change::GiveUp(delivery, error) => {
+            Change::GiveUp(delivery, error, parks) => {
+                let give_up = if *parks {
+                    &sql.give_up_parking
+                } else {
+                    &sql.give_up
+                };
                 let binds = pending_binds(delivery)
                     .with("now", now.as_micros())
                     .with("error", error)
                     .with("error_id", ErrorId::of(delivery.id.handler(), error).0);
-                (
-                    vec![Call::new(&sql.give_up, with_key(binds, delivery))],
-                    0..1,
-                )
+                (vec![Call::new(give_up, with_key(binds, delivery))], 0..1)
             }
             Change::Deliver(handler, events) => {
                 let quoted = |id: &EventId| format!("\"{}\"", hex::encode(encode_id(id.as_str())));

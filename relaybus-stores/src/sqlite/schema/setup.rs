@@ -83,7 +83,7 @@ pub(crate) async fn check_file(path: &Path, sql: &Sql, missing: Missing) -> Resu
             return match missing {
                 Missing::Allowed => Ok(()),
                 Missing::Rejected => Err(Error::configuration(format!(
-                    "{place} have version `{}`, and this program needs `{MINIMUM_READER}`: to upgrade the tables, call `setup`, or start a bus, which calls it",
+                    "{place} have version `{}`, and this program needs `{REVISION}`: to upgrade the tables, call `setup`, or start a bus, which calls it",
                     marker.revision
                 ))),
             };

@@ -49,6 +49,7 @@ pub(crate) fn upgrade_from(sql: &Sql, marker: SchemaVersion) -> Option<&Statemen
     match marker.revision {
         1 => Some(&sql.setup.upgrade_from_1),
         2 => Some(&sql.setup.upgrade_from_2),
+        3..=5 => Some(&sql.setup.upgrade_to_6),
         _ => None,
     }
 }

@@ -40,9 +40,10 @@ CREATE TABLE IF NOT EXISTS {waiting} (
 CREATE TABLE IF NOT EXISTS {dead} (
   seq INTEGER NOT NULL, handler TEXT NOT NULL, key TEXT, due_at INTEGER NOT NULL, claims INTEGER NOT NULL,
   attempts INTEGER NOT NULL, died_at INTEGER NOT NULL, last_error TEXT, failures TEXT, error_id INTEGER NOT NULL DEFAULT 0,
-  PRIMARY KEY (seq, handler)) STRICT, WITHOUT ROWID;
+  announced INTEGER, PRIMARY KEY (seq, handler)) STRICT, WITHOUT ROWID;
 CREATE INDEX IF NOT EXISTS {dead_at} ON {dead} (died_at);
 CREATE INDEX IF NOT EXISTS {dead_kind} ON {dead} (handler, error_id, died_at, seq);
+CREATE INDEX IF NOT EXISTS {dead_unannounced} ON {dead} (died_at) WHERE announced IS NULL;
 
 -- One row per dispatcher. `expires_at` is the lease expiry on the monotonic clock. It is negative once the session is
 -- fenced: marked as ended, so that it can neither claim nor renew. A takeover fences the session before it releases the

@@ -34,6 +34,10 @@ ALTER TABLE {dead} ADD COLUMN failures TEXT;
 ALTER TABLE {dead} ADD COLUMN error_id INTEGER NOT NULL DEFAULT 0;
 ALTER TABLE {sessions} ADD COLUMN handlers TEXT;
 INSERT OR REPLACE INTO {meta} (name, value) VALUES ('backfill', '1');
+{>upgrade_to_6}
+
+-- name: upgrade_to_6
+ALTER TABLE {dead} ADD COLUMN announced INTEGER;
 
 -- name: old_deliveries
 -- Reads the next batch of deliveries during a schema upgrade, and whether each needs its new column `moved` set. That

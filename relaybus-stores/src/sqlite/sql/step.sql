@@ -41,14 +41,18 @@ handler = :handler AND due_at IN (:due_at, :due_at - 1) AND claims = :claims AND
 handler = :handler AND key = :key AND seq = :seq AND claims = :claims
 
 -- name: give_up
+-- With the option `parks`, the delivery's row stays as the marker that blocks its key (see `operate/parked.rs`).
 -- binds: handler id due_at seq claims key now error error_id keys
 INSERT INTO {dead} (seq, handler, key, due_at, claims, attempts, died_at, last_error, error_id, failures)
 SELECT seq, handler, key, due_at, claims + 1, attempts, :now, :error, :error_id, failures FROM {ready} WHERE {>free_head}
 UNION ALL SELECT seq, handler, key, due_at, claims + 1, attempts, :now, :error, :error_id, failures FROM {waiting}
   WHERE {>follower} AND {>is_outside_run};
-DELETE FROM {ready} WHERE {>free_head};
-DELETE FROM {waiting} WHERE {>follower} AND {>is_outside_run};
+{#parks}UPDATE {ready} SET {>as_marker}{/parks}{^parks}DELETE FROM {ready}{/parks} WHERE {>free_head};
+{#parks}UPDATE {waiting} SET {>as_marker}{/parks}{^parks}DELETE FROM {waiting}{/parks} WHERE {>follower} AND {>is_outside_run};
 {#keys}{>promote_head}{/keys}
+
+-- name: as_marker
+due_at = {>never}, claims = -1, attempts = 0
 
 -- name: is_outside_run
 -- Whether a follower is certainly not part of a claimed run. A follower's row does not show a claim, because only the
@@ -98,8 +102,8 @@ SELECT count(*) FROM (SELECT 1 FROM {ready} WHERE handler = :from LIMIT :limit +
 {^dead}{>hand_over_parked}
 INSERT INTO {place} (handler, due_at, seq, claims, attempts, key, last_error, failures, moved)
 SELECT :to, l.due_at, l.seq, l.claims, l.attempts, l.key, l.last_error, l.failures, l.due_at <> coalesce(e.due_at, e.created_at)
-{/dead}{#dead}INSERT INTO {dead} (handler, due_at, seq, claims, attempts, key, last_error, failures, died_at, error_id)
-SELECT :to, l.due_at, l.seq, l.claims, l.attempts, l.key, l.last_error, l.failures, l.died_at, l.error_id
+{/dead}{#dead}INSERT INTO {dead} (handler, due_at, seq, claims, attempts, key, last_error, failures, died_at, error_id, announced)
+SELECT :to, l.due_at, l.seq, l.claims, l.attempts, l.key, l.last_error, l.failures, l.died_at, l.error_id, l.announced
 {/dead}FROM ({>rows_to_hand_over}) {>with_event} WHERE {>never_had_handler};
 UPDATE {events} SET handlers = json_insert(
     (SELECT json_group_array(value) FROM json_each({events}.handlers) WHERE value NOT IN (:from, :to)), '$[#]', :to)

@@ -219,7 +219,7 @@ impl History {
             }
             14 => {
                 let id: EventId = self.waiting.pop()?;
-                Change::GiveUp(Box::new(self.delivery(&id).await?), failure())
+                Change::GiveUp(Box::new(self.delivery(&id).await?), failure(), false)
             }
             15 => Change::Pause(Pause {
                 target,

@@ -193,7 +193,7 @@ pub(super) fn run_now(seen: &Delivery) -> Change {
 }
 
 pub(super) fn give_up(seen: &Delivery) -> Change {
-    Change::GiveUp(Box::new(seen.clone()), error("given up"))
+    Change::GiveUp(Box::new(seen.clone()), error("given up"), false)
 }
 
 pub(super) fn requeue(seen: &Delivery, due_at: Timestamp) -> Change {

@@ -2,6 +2,7 @@
 //!
 //! These tests do not measure the cost of queries, so cover that in the store's own tests.
 
+mod announcements;
 mod changes;
 mod desk;
 mod erase;
@@ -15,6 +16,7 @@ mod queues;
 mod records;
 mod retries;
 
+pub use announcements::*;
 pub use changes::*;
 pub use erase::*;
 pub use explain::*;

@@ -38,6 +38,6 @@ faults! {
     ChangesBeforeItRecords RepeatsSteps ReplacesEveryReport DeletesTheEndOfARange OverrulesWorkers
     GivesUpWithoutAWord PausesWholeHandlers ResumesWholeHandlers CutsPausedKeys HandsOverWithoutEnd EndsNoSession HidesPauses
     IgnoresPriorities LosesTheDefaultQueue SkipsNoTenant HidesLowQueues DropsRateLimits ChargesRateLimits KeepsRateLimits ErasesThePending
-    CountsDueRetries RunsRetriesAtOnce
+    ForgetsAnnouncements CountsDueRetries RunsRetriesAtOnce
     CancelsByDeleting TakesTimersEarly IgnoresMaxWait
 }

@@ -268,6 +268,8 @@ planted_faults! {
         OverrulesWorkers => operate::what_a_worker_did_meanwhile_stands;
     catches_a_store_that_gives_up_without_storing_the_error:
         GivesUpWithoutAWord => operate::giving_up_frees_the_key;
+    catches_a_store_that_forgets_announcements:
+        ForgetsAnnouncements => operate::a_mark_lasts_until_the_next_death;
     catches_a_store_that_pauses_whole_handlers:
         PausesWholeHandlers => operate::a_paused_key_holds_up_nothing_else;
     catches_a_store_that_resumes_whole_handlers:

@@ -315,7 +315,7 @@ impl Mutant {
             (Fault::RequeuesAtOnce, Change::Requeue(dead)) => {
                 dead.iter_mut().for_each(|(_, due_at)| *due_at = now)
             }
-            (Fault::OverrulesWorkers, Change::GiveUp(seen, _) | Change::RunNow(seen)) => {
+            (Fault::OverrulesWorkers, Change::GiveUp(seen, ..) | Change::RunNow(seen)) => {
                 let located = self
                     .inner
                     .parts()
@@ -325,7 +325,7 @@ impl Mutant {
                     .unwrap();
                 seen.claims = located.deliveries[0].claims;
             }
-            (Fault::GivesUpWithoutAWord, Change::GiveUp(_, error)) => error.clear(),
+            (Fault::GivesUpWithoutAWord, Change::GiveUp(_, error, _)) => error.clear(),
             (Fault::PausesWholeHandlers, Change::Pause(pause)) => pause.target.key = None,
             (Fault::ResumesWholeHandlers, Change::Resume(target)) => target.key = None,
             (Fault::KeepsRateLimits, Change::Resume(target)) => {

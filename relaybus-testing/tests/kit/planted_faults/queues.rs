@@ -66,7 +66,7 @@ impl Mutant {
                     plan: format!("{} {}", delivery.id, delivery.claims),
                     steps_before: 0,
                     body: String::new(),
-                    changes: vec![(Change::GiveUp(Box::new(delivery), failure()), at(1))],
+                    changes: vec![(Change::GiveUp(Box::new(delivery), failure(), false), at(1))],
                     is_last: true,
                     now: at(1),
                 };

@@ -6,6 +6,7 @@ use std::sync::{Arc, Mutex};
 
 use relaybus::event::EventId;
 use relaybus::memory::{MemoryStore, MemoryTransaction};
+use relaybus::store::operate::Delivery;
 use relaybus::store::operate::{Answer, Page};
 use relaybus::store::timers::{StoredTimer, TimerFound, TimerQuery, TimerWrite};
 use relaybus::store::{
@@ -213,6 +214,17 @@ impl EventStore for MutantStore {
             now
         };
         self.inner.take_timers(handle, names, now).await
+    }
+
+    async fn mark_announced<'c>(
+        &'c self,
+        handle: &'c mut MemoryTransaction,
+        letters: &'c [&'c Delivery],
+    ) -> Result<bool> {
+        if self.is(Fault::ForgetsAnnouncements) {
+            return Ok(true);
+        }
+        self.inner.mark_announced(handle, letters).await
     }
 
     async fn complete_in(

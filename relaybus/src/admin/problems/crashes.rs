@@ -195,9 +195,9 @@ fn name_suspects(mut problem: Problem, suspects: &[Delivery], scene: &Scene) -> 
     problem.need.headline = format!("A suspected poison message is paused in {handler}");
     problem.need.detail += "Resuming will probably crash a worker again. First fix the handler, or dead-letter the delivery with `give-up`.";
     match others {
-        [] => problem.affecting([handler]).fixed_by(Action::GiveUp {
-            delivery: id.clone(),
-        }),
+        [] => problem
+            .affecting([handler])
+            .fixed_by(Action::give_up(id.clone())),
         _ => problem
             .affecting([handler])
             .with_command(Command::new("list --handler").argument(handler)),

@@ -7,6 +7,7 @@
 //! therefore only mentioned in the description, together with its condition.
 
 mod actions;
+mod announcements;
 mod backlog;
 mod crashes;
 mod database;
@@ -54,6 +55,7 @@ impl Admin {
         problems.extend(database::or_none(of_subscriptions));
         let overdue = self.overdue_timers(scene.now).await;
         problems.extend(database::or_none(overdue.map(Vec::from_iter)));
+        problems.extend(database::or_none(self.unannounced(scene).await));
         Ok(rank::ranked(problems))
     }
 }

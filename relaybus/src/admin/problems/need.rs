@@ -47,7 +47,7 @@ pub struct Need {
 pub enum NeedKind {
     /// Most of a handler's recent attempts failed.
     Failing,
-    /// A handler has dead letters.
+    /// A handler has dead letters, or a death has not been announced for more than a minute.
     Dead,
     /// Deliveries are waiting for a handler that no live worker runs.
     NoWorker,

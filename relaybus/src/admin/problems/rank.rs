@@ -31,6 +31,8 @@ pub(super) enum Cause {
     Failing,
     Hung,
     TimerOverdue,
+    /// A death has no `DeadLettered` event, although a worker takes that type.
+    Unannounced,
     Dead,
     /// Workers run a handler under a new id, and deliveries wait for the old one.
     Renamed,
@@ -96,7 +98,7 @@ impl Cause {
             Self::Failing => NeedKind::Failing,
             Self::Hung => NeedKind::Overdue,
             Self::TimerOverdue => NeedKind::Timer,
-            Self::Dead => NeedKind::Dead,
+            Self::Unannounced | Self::Dead => NeedKind::Dead,
             Self::KeyBlocked => NeedKind::HeldUp,
             Self::Behind => NeedKind::Behind,
             Self::Interrupted => NeedKind::Interrupted,

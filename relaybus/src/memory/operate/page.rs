@@ -26,6 +26,17 @@ impl State {
                 handler
             }
             Listing::Dead(range) | Listing::DeadInOrder(range) => &range.handler,
+            Listing::Unannounced(since) => {
+                let ranked = self.events.iter().flat_map(|(&position, row)| {
+                    row.deliveries.iter().filter_map(move |one| {
+                        let (_, at) = death_of(one).filter(|(_, at)| at >= since)?;
+                        let (rank, queue) =
+                            ([at.as_micros(), position, one.queue as i64], one.queue);
+                        (!one.is_announced).then_some((rank, Place { queue, position }))
+                    })
+                });
+                return page_of(ranked, after, limit, |place| self.show(place));
+            }
         };
         let ranked = self
             .deliveries_of(handler)
@@ -150,6 +161,7 @@ fn rank(
         Listing::Dead(range) => death_in(range, delivery)
             .map(|(kind, at)| [kind.0.into(), at.as_micros().saturating_neg(), -position]),
         Listing::DeadInOrder(range) => death_in(range, delivery).map(|_| in_order),
+        Listing::Unannounced(_) => None,
     }
 }
 

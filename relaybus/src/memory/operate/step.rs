@@ -52,7 +52,9 @@ impl State {
                     count(all, |seen| self.discard(seen, DeliveryStatus::Pending))
                 }
                 Change::RunNow(seen) => self.run_now(seen, now).is_some().into(),
-                Change::GiveUp(seen, error) => self.give_up(seen, error, now).is_some().into(),
+                Change::GiveUp(seen, error, parks) => {
+                    self.give_up(seen, error, *parks, now).is_some().into()
+                }
                 Change::Deliver(handler, all) => count(all, |id| self.deliver(handler, id, now)),
                 Change::Pause(pause) => self.pause(pause).is_some().into(),
                 Change::Resume(target) | Change::EndPause(target) => {
@@ -84,11 +86,21 @@ impl State {
         (is_same && found == (seen.claims, status)).then_some(place)
     }
 
+    /// Finds the dead letters, provided that none has changed or been announced since it was read.
+    pub(in crate::memory) fn unannounced(&self, letters: &[Delivery]) -> Option<Vec<Place>> {
+        let find = |seen| {
+            let place = self.as_seen(seen, DeliveryStatus::Dead)?;
+            (!self.delivery(place)?.1.is_announced).then_some(place)
+        };
+        letters.iter().map(find).collect()
+    }
+
     fn revive(&mut self, seen: &Delivery, due_at: Timestamp) -> Hit {
         let place = self.as_seen(seen, DeliveryStatus::Dead)?;
         self.set_status(place, Some(Status::Pending), |delivery| {
             delivery.claims += 1;
             delivery.attempts = 0;
+            delivery.is_announced = false;
             delivery.due_at = due_at;
         });
         Some(())
@@ -108,14 +120,11 @@ impl State {
         Some(())
     }
 
-    fn give_up(&mut self, seen: &Delivery, error: &str, now: Timestamp) -> Hit {
+    fn give_up(&mut self, seen: &Delivery, error: &str, is_parked: bool, now: Timestamp) -> Hit {
         let place = self.as_seen(seen, DeliveryStatus::Pending)?;
         self.set_status(
             place,
-            Some(Status::Dead {
-                at: now,
-                is_parked: false,
-            }),
+            Some(Status::Dead { at: now, is_parked }),
             |delivery| {
                 delivery.claims += 1;
                 delivery.last_error = Some(error.to_owned());

@@ -16,6 +16,7 @@ use super::{AppendBatch, Appended, Completed, EventStore, Parts, Settled, Transa
 use crate::clock::Timestamp;
 use crate::error::Result;
 use crate::store::Family;
+use crate::store::operate::Delivery;
 
 /// A store that passes the calls of another store through an [`Interceptor`], to which it dereferences. Cloning is
 /// cheap. Any release may change this type.
@@ -161,6 +162,14 @@ impl<S: EventStore, I: Interceptor> EventStore for Intercepted<S, I> {
         now: Timestamp,
     ) -> impl Future<Output = Result<Vec<StoredTimer>>> + Send {
         self.call_in_transaction("take_timers", self.inner.take_timers(handle, names, now))
+    }
+
+    fn mark_announced<'c>(
+        &'c self,
+        handle: <S::Family as Family>::Handle<'c>,
+        letters: &'c [&'c Delivery],
+    ) -> impl Future<Output = Result<bool>> + Send {
+        self.call_in_transaction("mark_announced", self.inner.mark_announced(handle, letters))
     }
 
     fn complete_in<'a>(

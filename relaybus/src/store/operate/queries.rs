@@ -67,6 +67,9 @@ pub enum Listing {
     /// for admin actions such as a requeue. It can be slower, because the store may have to scan dead letters outside
     /// the selected [`DeadRange`].
     DeadInOrder(DeadRange),
+    /// The dead letters of all handlers that died at or after this time, and that are not
+    /// [marked as announced](crate::store::EventStore::mark_announced). They are sorted by that time, and then by position.
+    Unannounced(Timestamp),
 }
 
 /// Selects one handler's dead letters by the time at which they were dead-lettered, and optionally by error group. A

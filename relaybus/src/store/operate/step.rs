@@ -89,9 +89,10 @@ pub enum Change {
     RunNow(Box<Delivery>),
     /// Dead-letters a pending delivery with this error, in the same JSON format as in
     /// [`Verdict`](crate::store::Verdict). No attempt is counted and nothing is added to the delivery's failure
-    /// history. The next delivery with the same key can then run.
+    /// history. If the flag is set, which requires a key, the dead letter parks that key. Otherwise the next delivery with
+    /// the same key can then run.
     #[doc(alias = "dead-letter")]
-    GiveUp(Box<Delivery>, String),
+    GiveUp(Box<Delivery>, String, bool),
     /// Creates a delivery for the handler of each listed event that never had one for it. The delivery is due
     /// immediately, unless the event was published with a delay: it then keeps its due time, even a past one, so that
     /// the delayed events of a key join it in due order. An erased event gets no delivery.

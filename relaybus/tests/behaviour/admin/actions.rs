@@ -52,11 +52,7 @@ async fn a_pause_takes_effect_in_the_middle_of_a_run() {
 #[tokio::test(start_paused = true)]
 async fn an_action_that_matched_nothing_when_planned_changes_nothing_when_executed() {
     let shop = Shop::new();
-    let plan = shop
-        .plan(Action::GiveUp {
-            delivery: id("h#k:0000"),
-        })
-        .await;
+    let plan = shop.plan(Action::give_up(id("h#k:0000"))).await;
     assert_eq!(plan.count, Some(Count::Exact(0)));
     shop.publish_many("h#k:", 2, "").await;
     assert_eq!(shop.confirm(&plan).await.outcome, "Nothing changed");
@@ -67,11 +63,7 @@ async fn an_action_that_matched_nothing_when_planned_changes_nothing_when_execut
 async fn manual_dead_lettering_skips_a_delivery_that_was_claimed_after_the_action_was_planned() {
     let shop = Shop::new();
     shop.publish("h#e", "takes 5").await;
-    let plan = shop
-        .plan(Action::GiveUp {
-            delivery: id("h#e"),
-        })
-        .await;
+    let plan = shop.plan(Action::give_up(id("h#e"))).await;
     let _worker = shop.worker("h").await;
     assert_eq!(shop.confirm(&plan).await.outcome, "Nothing changed");
     shop.handled.until(1).await;

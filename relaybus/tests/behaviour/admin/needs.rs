@@ -176,7 +176,7 @@ async fn the_suggested_remedies_stop_a_hung_attempt() {
         ["Pause", "End session", "Give up", "Resume"]
     );
     for step in steps {
-        assert_eq!(shop.act(step).await.count, 1);
+        assert_eq!(shop.act(step.release()).await.count, 1);
     }
     shop.handled.until(2).await;
     pass(secs(15)).await;

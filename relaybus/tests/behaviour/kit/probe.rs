@@ -6,6 +6,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use relaybus::memory::{Memory, MemoryTransaction};
+use relaybus::store::operate::Delivery;
 use relaybus::store::timers::{StoredTimer, TimerFound, TimerWrite};
 use relaybus::store::{
     AppendBatch, Appended, Backend, Capabilities, Completed, Intercepted, Interceptor, LeaseAlarm,
@@ -205,6 +206,14 @@ impl EventStore for Probe {
         now: Timestamp,
     ) -> Result<Vec<StoredTimer>> {
         self.inner.take_timers(handle, names, now).await
+    }
+
+    async fn mark_announced<'c>(
+        &'c self,
+        handle: &'c mut MemoryTransaction,
+        letters: &'c [&'c Delivery],
+    ) -> Result<bool> {
+        self.inner.mark_announced(handle, letters).await
     }
 
     async fn complete_in(

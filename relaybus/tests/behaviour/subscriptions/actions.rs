@@ -398,7 +398,7 @@ async fn the_preview_of_an_admin_action_explains_the_effect_on_a_parked_key() {
     pass(secs(2)).await;
     let (admin, letters) = (worker.admin(), DeadLetters::of(id("h")));
     let delivery = DeliveryId::new(id("h"), receipts[1].id.clone());
-    let give_up = admin.plan(Action::GiveUp { delivery }).await.unwrap();
+    let give_up = admin.plan(Action::give_up(delivery)).await.unwrap();
     assert!(
         matches!(&give_up.warnings[..], [only] if only.contains("stays blocked")),
         "{give_up:?}"

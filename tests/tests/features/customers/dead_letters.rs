@@ -91,9 +91,7 @@ pub(crate) async fn every_death_is_announced_once_among_several_buses(database: 
     worker.drain().await.unwrap();
     act(
         &worker,
-        Action::GiveUp {
-            delivery: DeliveryId::new(HOOKS, "delayed".parse().unwrap()),
-        },
+        Action::give_up(DeliveryId::new(HOOKS, "delayed".parse().unwrap())),
     )
     .await;
     until("every death is announced", async || {

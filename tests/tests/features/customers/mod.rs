@@ -1,7 +1,9 @@
 //! A service with many customers throttles, inspects and erases each of them, and reacts to their dead letters.
 
+pub(crate) mod announcements;
 pub(crate) mod dead_letters;
 pub(crate) mod erasure;
+pub(crate) mod give_up;
 pub(crate) mod key_rate;
 
 use relaybus::admin::{Action, ActionRecord, Actor};

@@ -333,7 +333,7 @@ pub(crate) fn dead_letter_update(
 
 /// Returns the update that dead-letters a delivery and parks its key: the delivery stays the head of the key, with a
 /// due time that never arrives. `due` is its previous due time, which is kept to show to operators.
-pub(super) fn park_update(handler: &HandlerId, due: i64, error: &str, now: Timestamp) -> Document {
+pub(crate) fn park_update(handler: &HandlerId, due: i64, error: &str, now: Timestamp) -> Document {
     doc! {
         "$set": { "x": now.as_micros(), "err": error, "e": ErrorId::of(handler, error).0, "d": PARKED, "pv": due, "y": true },
         "$inc": { "c": 1_i64 },

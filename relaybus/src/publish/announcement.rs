@@ -1,0 +1,48 @@
+//! Builds the event that announces a dead letter.
+
+use super::draft::Draft;
+use super::prepare::{PublishSettings, prepare};
+use crate::dead_lettered::DeadLettered;
+use crate::engine::Engine;
+use crate::envelope::Envelope;
+use crate::error::{Error, ErrorInfo, Result};
+use crate::event::{EventId, OrderingKey};
+use crate::store::operate::Delivery;
+use crate::store::{NewEvent, stable_hash};
+
+/// Returns the sealed event, which has no handlers yet. `original` is the dead letter's event.
+pub(crate) fn announcement(
+    engine: &Engine,
+    dead: &Delivery,
+    key: Option<OrderingKey>,
+    original: Option<&Envelope>,
+) -> Result<Option<NewEvent>> {
+    let unknown = || ErrorInfo::of(&Error::non_retryable("the error was not recorded"));
+    let letter = DeadLettered {
+        handler: dead.id.handler().clone(),
+        event_id: dead.id.event_id().clone(),
+        event_type: dead.event_type.clone(),
+        key,
+        attempts: dead.attempts,
+        error: dead.error.clone().unwrap_or_else(unknown),
+        died_at: dead.died_at.unwrap_or(dead.due_at),
+        is_parked: dead.is_parked,
+    };
+    let mut settings = PublishSettings::default();
+    (settings.id, settings.is_global_id) = (Some(announcement_id(dead)), true);
+    settings.occurred_at = Some(letter.died_at);
+    settings.correlation_id = original.map(|event| event.correlation_id.clone());
+    settings.causation_id = original.map(|event| event.id.as_str().into());
+    let mut prepared = prepare(engine, vec![Draft::of(&letter)], settings, Vec::new())?;
+    Ok(prepared.batch.events.pop())
+}
+
+/// Release 0.12.0 derives the same id from a death, so this format never changes.
+pub(crate) fn announcement_id(dead: &Delivery) -> EventId {
+    let handler: u64 = stable_hash(dead.id.handler().as_str());
+    // An id can be used again after its event was purged.
+    let (id, stored_at) = (dead.id.event_id(), dead.stored_at.as_micros());
+    let event: u64 = stable_hash(&format!("{id} {stored_at}"));
+    let claims: i64 = dead.claims;
+    EventId::stored(format!("dead-lettered:{handler:016x}{event:016x}:{claims}"))
+}
