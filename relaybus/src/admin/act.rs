@@ -16,7 +16,7 @@ use super::records::{ActionRecord, Progress, Stage, short_hash};
 use super::selection::BATCH;
 use super::subscriptions::Retired;
 use crate::clock::Timestamp;
-use crate::error::{Error, ErrorInfo, Result};
+use crate::error::{Error, Result};
 use crate::handler_id::HandlerId;
 use crate::store::operate::{Change, Count, Delivery, Page, Pause, Record, Step};
 use crate::store::{DeliveryId, DeliveryStatus, PurgeRequest};

@@ -31,7 +31,7 @@ impl Admin {
             Action::Requeue { selection: DeadLetters { message: Some(text), .. }, .. }
             | Action::Discard { selection: DeadLetters { message: Some(text), .. } }
             | Action::RunRetries { selection: Retries { message: Some(text), .. }, .. }
-            | Action::GiveUpRetries { selection: Retries { message: Some(text), .. } } if text.trim().is_empty() => {
+            | Action::GiveUpRetries { selection: Retries { message: Some(text), .. }, .. } if text.trim().is_empty() => {
                 "the message filter is empty: give a part of the error message, or omit the filter".to_owned()
             }
             Action::Purge {

@@ -19,13 +19,13 @@ pub async fn a_mark_lasts_until_the_next_death<F: StoreFactory>(f: &F) {
     let listed: Vec<Delivery> = waiting().await;
     assert_eq!(names(&listed), ["c", "b", "d"]);
     let (c, b, d) = (&listed[0], &listed[1], &listed[2]);
-    assert!(mark(rig.store(), &[c]).await);
-    assert!(!mark(rig.store(), &[b, c]).await);
+    assert!(mark::<F::Store>(rig.store(), &[c]).await);
+    assert!(!mark::<F::Store>(rig.store(), &[b, c]).await);
     assert_eq!(rig.change(discard(d), at(4)).await, 1);
-    assert!(!mark(rig.store(), &[d]).await);
+    assert!(!mark::<F::Store>(rig.store(), &[d]).await);
 
     rig.finish(hand_over("h", "new", 10), at(4)).await;
-    assert!(!mark(rig.store(), &[b]).await);
+    assert!(!mark::<F::Store>(rig.store(), &[b]).await);
     assert_eq!(names(&waiting().await), ["b"]);
     rig.change(requeue(&rig.seen("new", "c").await, at(2)), at(2))
         .await;
