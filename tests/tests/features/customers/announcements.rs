@@ -306,6 +306,10 @@ pub(crate) async fn a_key_that_cannot_be_sealed_delays_only_its_own_announcement
 
     assert_eq!(site.status().await, [], "no worker takes the type");
     start(&watcher).await.unwrap();
+    until("the worker has a session", async || {
+        !site.status().await.is_empty()
+    })
+    .await;
     assert_eq!(site.status().await, [lost]);
     is_lost.store(false, SeqCst);
     watcher.drain().await.unwrap();
