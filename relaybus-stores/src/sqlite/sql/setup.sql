@@ -37,6 +37,8 @@ INSERT OR REPLACE INTO {meta} (name, value) VALUES ('backfill', '1');
 {>upgrade_to_6}
 
 -- name: upgrade_to_6
+ALTER TABLE {events} ADD COLUMN removed TEXT;
+ALTER TABLE {events} ADD COLUMN handed_over TEXT;
 ALTER TABLE {dead} ADD COLUMN announced INTEGER;
 
 -- name: old_deliveries
