@@ -311,7 +311,7 @@ fn action(kind: &str, name: &str, event: &str) -> Action {
     );
     match kind {
         "run-now" => Action::RunNow { delivery },
-        "give-up" => Action::GiveUp { delivery },
+        "give-up" => Action::give_up(delivery),
         "deliver" => Action::Deliver { delivery },
         "requeue" => Action::requeue(DeadLetters::one(&delivery)),
         "discard" => Action::Discard {
