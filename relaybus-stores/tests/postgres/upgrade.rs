@@ -121,7 +121,7 @@ async fn a_long_reader_delays_the_upgrade_but_not_publishers() {
     setup.await.unwrap().unwrap();
     assert_eq!(marker(&desk, "version").await, 5);
     assert_eq!(marker(&desk, "revision").await, 6);
-    assert_eq!(indexes(&desk).await, (12, 0));
+    assert_eq!(indexes(&desk).await, (13, 0));
     let filled = "SELECT count(*) FROM @deliveries WHERE updated_at IS NOT NULL";
     assert_eq!(number(&desk, filled).await, 4_503);
     let transactions = "SELECT count(DISTINCT xmin::text) FROM @deliveries";
@@ -178,11 +178,11 @@ async fn an_index_build_does_not_block_the_startup_of_other_stores() {
     ))
     .await;
     setup.await.unwrap().unwrap_err();
-    assert_eq!(indexes(&desk).await.0, 7);
+    assert_eq!(indexes(&desk).await.0, 8);
     end(reader).await;
     // The other store continues the upgrade by itself.
     await_indexes(&desk).await;
-    assert_eq!(indexes(&desk).await, (12, 0));
+    assert_eq!(indexes(&desk).await, (13, 0));
 }
 
 /// The log names the dump as the reason why the index build waits.
@@ -310,7 +310,7 @@ async fn a_missing_index_is_reported_and_rebuilt() {
         query.fetch_all(store.pool()).await.unwrap()
     };
     let before = definitions().await;
-    assert_eq!(before.len(), 15, "{before:?}");
+    assert_eq!(before.len(), 16, "{before:?}");
     for damage in [
         "DROP INDEX #",
         "UPDATE pg_index SET indisvalid = false WHERE indexrelid = '#'::regclass",
@@ -372,7 +372,7 @@ async fn the_exported_migration_sql_upgrades_the_tables_idempotently() {
     }
     desk.store.parts().backend.verify().await.unwrap();
     assert_eq!(marker(&desk, "revision").await, 6);
-    assert_eq!(indexes(&desk).await, (12, 0));
+    assert_eq!(indexes(&desk).await, (13, 0));
     let new_tables: Vec<&String> = steps.iter().flat_map(|step| &step.new_tables).collect();
     let expected = ["busy_keys", "pauses", "actions", "reports", "subscriptions"]
         .map(|table| format!("\"{}\".\"relaybus_{table}\"", desk.schema.name));
@@ -386,9 +386,9 @@ async fn the_schema_script_also_replaces_an_invalid_index() {
         "UPDATE pg_index SET indisvalid = false WHERE indexrelid = '@deliveries_moved'::regclass",
     )
     .await;
-    assert_eq!(indexes(&desk).await, (11, 1));
+    assert_eq!(indexes(&desk).await, (12, 1));
     desk.run(&desk.schema.builder().schema_sql().unwrap()).await;
-    assert_eq!(indexes(&desk).await, (12, 0));
+    assert_eq!(indexes(&desk).await, (13, 0));
 }
 
 /// Teams that run their own migrations may leave out the steps that the code does not require.

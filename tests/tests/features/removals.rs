@@ -79,7 +79,9 @@ pub(crate) async fn done_means_handled_in_every_view(database: &TestDatabase) {
         bus.purge_expired().await.unwrap().dead == 1
     })
     .await;
-    act(&admin, action("give-up", "purged", "e")).await.unwrap();
+    act(&admin, action("give-up", "purged", "e").release())
+        .await
+        .unwrap();
     let (completed, dead) = (None, Some(Duration::ZERO));
     act(&admin, Action::Purge { completed, dead })
         .await

@@ -82,7 +82,8 @@ async fn the_explanation_of_a_blocked_delivery_describes_the_blocking_delivery()
             behind: Count::Exact(2)
         }
     );
-    assert_eq!(found.remedies, of_first.remedies);
+    let releasing = of_first.remedies.into_iter().map(Action::release);
+    assert_eq!(found.remedies, Vec::from_iter(releasing));
     let plan = shop.plan(found.remedies.remove(1)).await;
     says(
         &plan.warnings,
