@@ -291,6 +291,7 @@ pub(super) const REVISIONS: &[&[Step]] = &[
             "{unannounced}",
             "{deliveries} (updated_at, id) WHERE dead > false AND announced IS DISTINCT FROM updated_at",
         ),
+        index("{unfinished}", "{actions} (number) WHERE NOT finished"),
     ],
 ];
 
