@@ -78,6 +78,12 @@ async fn an_index_that_a_migration_left_invalid_is_reported_and_repaired() {
     };
     let (first, (), ()) = tokio::join!(first, second, release);
     assert!(first.unwrap_err().to_string().contains("deadlock"));
+    // The admin queries need the columns of the later revisions.
+    let mut connection: PgConnection = connect(&database).await;
+    for step in steps.into_iter().filter(|step| step.revision > 5) {
+        let sql = sqlx::AssertSqlSafe(step.sql);
+        connection.execute(sql).await.unwrap();
+    }
 
     let store = builder.build().unwrap();
     assert_eq!(
