@@ -124,6 +124,15 @@ async fn pages(store: &MongoStore) {
         admin.ids_of_key(&hot, after.as_deref()),
     );
     assert_eq!(ids.await.items.len(), 100);
+    // A later page also sorts the dead letters that have its cursor's microsecond, which here are all of them.
+    let unannounced = Listing::Unannounced(at(0));
+    reads(
+        store,
+        "unannounced",
+        330,
+        admin.page(&unannounced, None, 150),
+    )
+    .await;
     let next = admin
         .events(EventSearch::Newest(None), 102)
         .await
@@ -222,7 +231,7 @@ async fn admin_features_add_no_commands_or_index_entries_for_healthy_deliveries(
         .unwrap();
     let entries = doc! {
         "_id_": 4, "age": 2, "next": 1, "next_keyed": 1, "order": 1,
-        "dead": 0, "errors": 0, "dead_order": 0, "failing": 0,
+        "dead": 0, "errors": 0, "dead_order": 0, "failing": 0, "unannounced": 0,
     };
     assert_eq!(validated.get_document("keysPerIndex").unwrap(), &entries);
 }

@@ -16,7 +16,7 @@ use super::records::{ActionRecord, Progress, Stage};
 use super::selection::BATCH;
 use super::subscriptions::Retired;
 use crate::clock::Timestamp;
-use crate::error::{Error, ErrorInfo, Result};
+use crate::error::{Error, Result};
 use crate::handler_id::HandlerId;
 use crate::store::operate::{Change, Count, Delivery, Page, Pause, PauseTarget, Record, Step};
 use crate::store::{DeliveryId, DeliveryStatus, PurgeRequest};
@@ -195,7 +195,10 @@ impl Admin {
                 .pending(&delivery)
                 .await?
                 .map_or(NOTHING, Change::RunNow),
-            Action::GiveUp { delivery } => self.pending(&delivery).await?.map_or(NOTHING, give_up),
+            Action::GiveUp { delivery, release } => {
+                let parking = self.parking(delivery.handler(), release).await?;
+                (self.pending(&delivery).await?).map_or(NOTHING, |one| parking.give_up(one))
+            }
             Action::Deliver { delivery } => Change::deliver(delivery),
             Action::Pause(target) => return self.next_pause(progress, target).await,
             Action::Resume(target) => Change::Resume(target),
@@ -224,8 +227,10 @@ impl Admin {
                 let spread = spread.unwrap_or_default();
                 return self.next_run_retries(progress, &selection, spread).await;
             }
-            Action::GiveUpRetries { selection } => {
-                return self.next_give_up_retries(progress, &selection).await;
+            Action::GiveUpRetries { selection, release } => {
+                return self
+                    .next_give_up_retries(progress, &selection, release)
+                    .await;
             }
             Action::CancelTimer { name } => {
                 self.cancel_timer(progress, &name).await.map(|()| NOTHING)?
@@ -362,13 +367,6 @@ fn requeue(progress: &mut Progress, deliveries: Vec<Delivery>, spread: Duration)
         (delivery, due_at)
     });
     Change::Requeue(timed.collect())
-}
-
-/// The delivery keeps its last error, so that it joins the matching error group.
-pub(super) fn give_up(delivery: Box<Delivery>) -> Change {
-    let untried = || ErrorInfo::of(&Error::non_retryable(Delivery::GIVEN_UP));
-    let error = delivery.error.clone().unwrap_or_else(untried).to_json();
-    Change::GiveUp(delivery, error)
 }
 
 /// Trims and truncates `text`, and removes NUL characters, which some stores cannot hold.

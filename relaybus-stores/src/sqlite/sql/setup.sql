@@ -39,6 +39,7 @@ INSERT OR REPLACE INTO {meta} (name, value) VALUES ('backfill', '1');
 -- name: upgrade_to_6
 ALTER TABLE {events} ADD COLUMN removed TEXT;
 ALTER TABLE {events} ADD COLUMN handed_over TEXT;
+ALTER TABLE {dead} ADD COLUMN announced INTEGER;
 
 -- name: old_deliveries
 -- Reads the next batch of deliveries during a schema upgrade, and whether each needs its new column `moved` set. That

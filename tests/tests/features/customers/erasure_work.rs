@@ -262,9 +262,7 @@ pub(crate) async fn a_pause_releases_a_throttled_delivery_to_an_erasure_or_an_op
         !is_claimed("g2").await
     })
     .await;
-    let action: Action =
-        serde_json::from_value(serde_json::json!({ "do": "giveUp", "delivery": delivery("g2") }))
-            .unwrap();
+    let action: Action = Action::give_up(delivery("g2"));
     assert_eq!(act(&bus, action).await.count, 1);
     // Without a release, the deliveries would stay claimed until after the second call of the key `kept`.
     assert_eq!(calls.load(SeqCst), 3);

@@ -1,10 +1,12 @@
 //! A service with many customers throttles, inspects and erases each of them, and reacts to their dead letters.
 
+pub(crate) mod announcements;
 pub(crate) mod dead_letters;
 pub(crate) mod erasing_handlers;
 pub(crate) mod erasure;
 pub(crate) mod erasure_stress;
 pub(crate) mod erasure_work;
+pub(crate) mod give_up;
 pub(crate) mod key_rate;
 
 use relaybus::admin::{Action, ActionRecord, Actor};
