@@ -1,5 +1,6 @@
-//! Prints the timers and events of one ordering key, page by page.
+//! Prints the timers and events of one ordering key.
 
+use std::cmp::Reverse;
 use std::io::{Write, stderr};
 use std::time::Duration;
 
@@ -9,7 +10,7 @@ use relaybus::clock::{Clock, SystemClock, Timestamp};
 use relaybus::event::OrderingKey;
 
 use super::output::Output;
-use super::text::Text;
+use super::text::{Text, Tone};
 use crate::outcome::{Failure, Outcome};
 
 /// The time between two lines of progress.
@@ -22,39 +23,67 @@ pub(super) async fn print(
     out: &Output,
 ) -> Result<Outcome, Failure> {
     let (clock, now): (SystemClock, Timestamp) = (SystemClock::default(), admin.now().await?);
-    let (mut after, mut scanned, mut has_results): (Option<String>, u64, bool) = (None, 0, false);
+    let (mut all, mut has_results): (Timeline, bool) = (Timeline::default(), false);
     let mut report_at: Duration = clock.monotonic() + REPORT_EVERY;
     loop {
-        let page: Timeline = admin.timeline(key, after.as_deref()).await?;
-        if !page.events.is_empty() || !page.timers.is_empty() {
-            has_results = true;
-            out.show(&page, lines(&page, now))?;
+        let mut page: Timeline = admin.timeline(key, all.next.as_deref()).await?;
+        let has_any: bool =
+            !page.events.is_empty() || !page.timers.is_empty() || page.erasure.is_some();
+        has_results |= has_any;
+        (all.next, all.scanned) = (page.next.clone(), all.scanned + page.scanned);
+        if !out.is_json {
+            // A later page can have newer events, so the text waits for all of them.
+            for one in &mut page.events {
+                (one.event.payload, one.event.headers) = Default::default();
+            }
+            all.events.append(&mut page.events);
+            all.timers.append(&mut page.timers);
+            all.erasure = all.erasure.or(page.erasure);
+        } else if has_any {
+            out.json(&page)?;
         }
-        (after, scanned) = (page.next, scanned + page.scanned);
-        if after.is_none() || out.is_closed.get() {
+        if all.next.is_none() || out.is_closed.get() {
             break;
         }
         if clock.monotonic() >= report_at {
-            drop(writeln!(
-                stderr(),
-                "Still searching: {} events read",
-                number(scanned)
-            ));
+            let read: String = match all.scanned {
+                0 => "reading the timers".to_owned(),
+                count => format!("{} events read", number(count)),
+            };
+            drop(writeln!(stderr(), "Still searching: {read}"));
             report_at = clock.monotonic() + REPORT_EVERY;
         }
     }
-    if has_results {
-        return Ok(Outcome::Clean);
+    if !has_results {
+        let text = format!(
+            "No stored event or timer has the key {key}. Its events may have been purged, or it is misspelt."
+        );
+        return out
+            .show(&Timeline::default(), Text::of(text))
+            .map(|()| Outcome::Found);
     }
-    out.show(
-        &Timeline::default(),
-        Text::of(format!("No stored event or timer has the key {key}.")),
-    )?;
-    Ok(Outcome::Found)
+    all.events.sort_by_key(|one| Reverse(one.event.stored_at));
+    if !out.is_json {
+        out.text(&lines(&all, now))?;
+    }
+    Ok(Outcome::Clean)
 }
 
 fn lines(page: &Timeline, now: Timestamp) -> Text {
     let mut text = Text::default();
+    if let Some(record) = &page.erasure {
+        text.toned(
+            Tone::Trouble,
+            format!(
+                "An erasure of this key is unfinished: {}. If it no longer runs:",
+                record.outcome
+            ),
+        );
+        text.toned(
+            Tone::Command,
+            format!("  relaybus actions continue {}", record.number),
+        );
+    }
     for timer in &page.timers {
         let event_type = timer
             .event_type
@@ -66,7 +95,7 @@ fn lines(page: &Timeline, now: Timestamp) -> Text {
             timer.name
         ));
     }
-    for one in &page.events {
+    for one in page.events.iter().filter(|one| !one.is_folded()) {
         let TimelineEvent {
             event, deliveries, ..
         } = one;
@@ -78,8 +107,8 @@ fn lines(page: &Timeline, now: Timestamp) -> Text {
             event.id
         ));
         for (handler, status) in one.statuses() {
-            let status: &str = super::views::status_word(status);
             let own = deliveries.iter().find(|one| one.id.handler() == handler);
+            let status: &str = own.map_or(super::views::status_word(status), super::tables::status);
             let error = own
                 .and_then(|one| one.error.as_ref())
                 .map(|error| format!(": {}", error.message));
@@ -88,6 +117,9 @@ fn lines(page: &Timeline, now: Timestamp) -> Text {
                 error.unwrap_or_default()
             ));
         }
+    }
+    if let Some(line) = page.erased_events(now) {
+        text.line(line);
     }
     text
 }

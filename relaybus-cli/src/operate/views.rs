@@ -322,6 +322,10 @@ pub(super) fn delivery(found: &Explanation) -> Text {
         text.line(format!("  also for     {handler}: {status}"));
     }
     text.heading("PAYLOAD");
+    if event.is_erased {
+        text.line("  The payload and the headers have been erased.");
+        return text;
+    }
     for line in event.payload.iter().flat_map(|payload| payload.lines()) {
         text.line(format!("  {line}"));
     }
@@ -356,8 +360,10 @@ pub(super) fn matches(found: &Found, tables: Tables) -> Text {
             or_dash(event.key.as_ref()),
         );
         text.line(format!(
-            "{at}  {}  {}  key {key}",
-            event.id, event.event_type
+            "{at}  {}  {}  key {key}{}",
+            event.id,
+            event.event_type,
+            if event.is_erased { "  erased" } else { "" }
         ));
         for handler in &event.handlers {
             let id = DeliveryId::new(handler.clone(), event.id.clone());
@@ -372,6 +378,16 @@ pub(super) fn matches(found: &Found, tables: Tables) -> Text {
 
 pub(super) fn end_of_search(found: &Found, wanted: &str, tables: Tables) -> Text {
     let mut text = Text::default();
+    if found
+        .events
+        .iter()
+        .any(|event| event.key.as_ref().is_some_and(|key| key.as_str() == wanted))
+    {
+        text.toned(
+            Tone::Command,
+            format!("relaybus timeline -- {}", shell_word(wanted)),
+        );
+    }
     if found.events.is_empty() && found.deliveries.is_empty() {
         text.line(if found.next.is_some() {
             "No event was found so far."

@@ -12,7 +12,8 @@ use smallvec::SmallVec;
 use crate::queue_sql;
 use crate::statements::{Statement, Templates, statements};
 
-const FILES: [&str; 16] = [
+const FILES: [&str; 17] = [
+    include_str!("sql/announce.sql"),
     include_str!("sql/queues.sql"),
     include_str!("sql/admin.sql"),
     include_str!("sql/append.sql"),
@@ -116,8 +117,10 @@ statements! {
         events_between;
         events_by_id;
         events_newest;
+        has_timers;
         ids_of_key;
         give_up = give_up + keys;
+        give_up_parking = give_up + keys + parks;
         hand_over_dead = hand_over + dead;
         hand_over_followers = hand_over + followers;
         hand_over_heads = hand_over + heads;
@@ -128,6 +131,8 @@ statements! {
         page_failing;
         page_key;
         page_parked;
+        page_unannounced;
+        mark_announced;
         page_unfinished;
         pause;
         pauses;

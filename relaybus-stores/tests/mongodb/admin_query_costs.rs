@@ -115,6 +115,24 @@ async fn pages(store: &MongoStore) {
             .collect();
         assert_eq!(ids.len(), 170, "{what}");
     }
+    let hot: OrderingKey = OrderingKey::new("hot").unwrap();
+    let after: Option<String> = admin.ids_of_key(&hot, None).await.unwrap().next;
+    let ids = reads(
+        store,
+        "ids of a key",
+        1_200,
+        admin.ids_of_key(&hot, after.as_deref()),
+    );
+    assert_eq!(ids.await.items.len(), 100);
+    // A later page also sorts the dead letters that have its cursor's microsecond, which here are all of them.
+    let unannounced = Listing::Unannounced(at(0));
+    reads(
+        store,
+        "unannounced",
+        330,
+        admin.page(&unannounced, None, 150),
+    )
+    .await;
     let next = admin
         .events(EventSearch::Newest(None), 102)
         .await
@@ -213,7 +231,7 @@ async fn admin_features_add_no_commands_or_index_entries_for_healthy_deliveries(
         .unwrap();
     let entries = doc! {
         "_id_": 4, "age": 2, "next": 1, "next_keyed": 1, "order": 1,
-        "dead": 0, "errors": 0, "dead_order": 0, "failing": 0,
+        "dead": 0, "errors": 0, "dead_order": 0, "failing": 0, "unannounced": 0,
     };
     assert_eq!(validated.get_document("keysPerIndex").unwrap(), &entries);
 }

@@ -147,6 +147,11 @@ impl Crowd {
                 middle(Part::Due, 0, -86_400),
             ),
             ("dead", Listing::Dead(all_dead()), dead.clone()),
+            (
+                "unannounced",
+                Listing::Unannounced(*all_dead().died.start()),
+                dead.clone(),
+            ),
             ("dead in order", Listing::DeadInOrder(all_dead()), dead),
         ] {
             for after in [None, Some(&*place)] {
@@ -207,6 +212,19 @@ impl Crowd {
         let reports = admin.reports(ReportKind::Minute, at(-86_400)..at(0), PAGE);
         assert_eq!(reports.await.unwrap().len(), PAGE);
         self.took("events, records, reports", 100, 60).await;
+        let admin = self.desk.admin();
+        let (hot, mut after) = (OrderingKey::new("hot").unwrap(), None::<String>);
+        loop {
+            let page = admin.ids_of_key(&hot, after.as_deref()).await.unwrap();
+            after = page.next;
+            if !page.items.is_empty() {
+                break;
+            }
+        }
+        self.reading().await;
+        let ids = self.desk.admin().ids_of_key(&hot, after.as_deref()).await;
+        assert_eq!(ids.unwrap().items.len(), 100);
+        self.took("ids of a key", 120, 60).await;
     }
 
     async fn steps(&mut self) {
@@ -219,7 +237,11 @@ impl Crowd {
             Change::Requeue(vec![(only(Part::DeadOfManyKinds).await, at(1))]),
             Change::Discard(vec![only(Part::DeadOfOneKindAndTime).await]),
             Change::RunNow(Box::new(only(Part::DelayedToOneTime).await)),
-            Change::GiveUp(Box::new(only(Part::OfOneKey).await), ERROR.to_owned()),
+            Change::GiveUp(
+                Box::new(only(Part::OfOneKey).await),
+                ERROR.to_owned(),
+                false,
+            ),
             Change::deliver(name("late", Part::Due)),
         ] {
             assert_eq!(desk.act(change).await, 1);

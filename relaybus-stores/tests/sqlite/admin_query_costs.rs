@@ -138,6 +138,10 @@ impl Crowd {
                 format!("d_0_5_{}_", self.amid(6)),
             ),
             (
+                Listing::Unannounced(Timestamp::EPOCH),
+                format!("a_0_5_{}_68", self.amid(7)),
+            ),
+            (
                 Listing::DeadInOrder(all_dead()),
                 format!("o_0_5_{}_", self.amid(7)),
             ),
@@ -202,6 +206,20 @@ impl Crowd {
             let page = self.within(A_PAGE, "events", admin.events(search, PAGE));
             assert_eq!(page.await.unwrap().items.len(), PAGE);
         }
+        let (hot, mut after) = (OrderingKey::new("hot").unwrap(), None::<String>);
+        loop {
+            let page = admin.ids_of_key(&hot, after.as_deref()).await.unwrap();
+            after = page.next;
+            if !page.items.is_empty() {
+                break;
+            }
+        }
+        let ids = self.within(
+            A_PAGE,
+            "ids of a key",
+            admin.ids_of_key(&hot, after.as_deref()),
+        );
+        assert_eq!(ids.await.unwrap().items.len(), 100);
         let records = self.within(A_PAGE, "records", admin.records(None, PAGE));
         assert_eq!(records.await.unwrap().len(), PAGE);
         let reports = admin.reports(ReportKind::Minute, Timestamp::EPOCH..Timestamp::MAX, PAGE);
@@ -217,7 +235,10 @@ impl Crowd {
             ("requeue", Change::Requeue(vec![(amid(6).await, at(0))])),
             ("discard", Change::Discard(vec![amid(7).await])),
             ("run now", Change::RunNow(amid(1).await.into())),
-            ("give up", Change::GiveUp(amid(5).await.into(), "no".into())),
+            (
+                "give up",
+                Change::GiveUp(amid(5).await.into(), "no".into(), false),
+            ),
             ("deliver", Change::deliver(late)),
         ] {
             assert_eq!(self.within(A_PAGE, what, act(store, change)).await, 1);

@@ -275,6 +275,7 @@ macro_rules! store_cases {
                 a_change_that_races_with_a_join_strands_nothing
                 a_removal_is_recorded_with_its_event
                 giving_up_frees_the_key
+                a_mark_lasts_until_the_next_death
                 what_a_worker_did_meanwhile_stands
                 a_session_is_listed_until_it_is_ended
                 a_purge_is_recorded

@@ -52,7 +52,7 @@ pub(super) async fn plan(request: &AuthorizedRequest) -> Result<Page> {
                 p.quote { (plan.action.command().replacen("dead discard", "dead save", 1)) " --unhidden > dead.jsonl" }
             }
             @if plan.count.is_some_and(Count::is_zero) {
-                p { "There is nothing to do." }
+                @if !matches!(plan.action, Action::EraseKey { .. }) { p { "There is nothing to do." } }
                 div.row { a.btn href=(back) { "Go back" } }
             } @else {
                 @if !plan.notes.is_empty() { ul.promise { @for note in &plan.notes { li { (icons::CHECK) (without_middle(note, MAX_LINE_CHARS)) } } } }
@@ -91,7 +91,7 @@ async fn outcome(
     let delivery: Option<&DeliveryId> = match (&record.action, &record.tried[..]) {
         (
             Action::RunNow { delivery }
-            | Action::GiveUp { delivery }
+            | Action::GiveUp { delivery, .. }
             | Action::Deliver { delivery },
             _,
         )
@@ -125,6 +125,7 @@ async fn go_on(request: &AuthorizedRequest, number: u64) -> Result<Page> {
         form.card.body.confirm method="post" action=(request.to("/act")) {
             p.quote { (record.action.command()) }
             p { "Started by " (record.actor) ". " (record.outcome) "." }
+            @if record.left_to_delete > 0 { p.warning { "Left to delete permanently: " (record.left_to_delete) "." } }
             @if !record.is_finished {
                 (typed(record.number_to_type()))
                 div.row {

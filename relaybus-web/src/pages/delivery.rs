@@ -38,7 +38,13 @@ pub(super) async fn page(request: &AuthorizedRequest) -> Result<Page> {
         div.two {
             div.stack {
                 (why(request, found))
-                div.last { (card("Payload", raw, event.payload.as_deref().map_or_else(unread, payload))) }
+                div.last {
+                    @if event.is_erased {
+                        (card("Payload", html! {}, html! { p.body.soft { "The payload and the headers have been erased." } }))
+                    } @else {
+                        (card("Payload", raw, event.payload.as_deref().map_or_else(unread, payload)))
+                    }
+                }
             }
             div.stack {
                 (card("History", html! {}, story(found, event)))
@@ -99,7 +105,7 @@ fn why(request: &AuthorizedRequest, found: &Explanation) -> Markup {
                     div.row.after {
                         (remedies)
                         @if matches!(found.why, Why::NoWorker { .. } | Why::Paused(_) | Why::RateLimited(_)) {
-                            (button(request, &Action::GiveUp { delivery: found.id.clone() }))
+                            (button(request, &Action::give_up(found.id.clone())))
                         }
                     }
                 }

@@ -251,7 +251,7 @@ pub(super) async fn find(request: &AuthorizedRequest, overview: &Overview) -> Re
         let open: Option<&DeliveryId> = ids.iter().min_by_key(|id| status(id) == Some(DeliveryStatus::Completed));
         [
             html! {
-                a.name href=[open.map(|id| request.to_delivery(id))] { (short(&event.id, 60)) } span.sub { (event.event_type) }
+                a.name href=[open.map(|id| request.to_delivery(id))] { (short(&event.id, 60)) } @if event.is_erased { span.muted { " erased" } } span.sub { (event.event_type) }
                 span.narrow.muted { (event.event_type) ", stored " (time(event.stored_at, now)) }
                 @if event.key.is_some() { span.narrow.muted { "key " (key) } }
             },
@@ -266,6 +266,7 @@ pub(super) async fn find(request: &AuthorizedRequest, overview: &Overview) -> Re
         ("Key", "wide"),
         ("Stored", "num wide"),
     ];
+    let key: Option<relaybus::event::OrderingKey> = relaybus::event::OrderingKey::new(text).ok();
     let searched = html! {
         @if let Some(at) = found.searched_back_to {
             "searched " (number(found.searched))
@@ -273,7 +274,11 @@ pub(super) async fn find(request: &AuthorizedRequest, overview: &Overview) -> Re
         }
     };
     let body = html! {
-        div.filters { @for id in &found.handlers { a.pill href=(request.to("/handlers").with("id", id)) { "handler " b { (id) } } } }
+        div.filters {
+            @for id in &found.handlers { a.pill href=(request.to("/handlers").with("id", id)) { "handler " b { (id) } } }
+            @let (name, value) = crate::request::key_parameter(key.as_ref(), None);
+            a.pill href=(request.to("/timeline").with(name, value)) { @if value.is_empty() { "Timeline of a key" } @else { "Timeline of this key" } }
+        }
         div.stack {
             @if !found.deliveries.is_empty() { (card("Deliveries with this key", html! {}, tables::deliveries(request, &found.deliveries, now))) }
             (card("Events", searched, if found.events.is_empty() && found.next.is_some() {

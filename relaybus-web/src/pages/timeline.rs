@@ -1,5 +1,7 @@
 //! The timers and events of one ordering key, with the action that erases them.
 
+use std::cmp::Reverse;
+
 use maud::{Markup, html};
 use relaybus::Result;
 use relaybus::admin::words::{number, shell_word, time};
@@ -8,12 +10,20 @@ use relaybus::clock::Timestamp;
 use relaybus::event::OrderingKey;
 
 use super::lists::unfinished_scan;
-use crate::request::{AuthorizedRequest, ROWS, SCAN_TIMEOUT};
+use crate::request::{AuthorizedRequest, KEY_OF, ROWS, SCAN_TIMEOUT, packed};
 use crate::view::frame::Page;
-use crate::view::parts::{button, card, more, short, status_state};
+use crate::view::parts::{button, card, delivery_state, more, plan_link, short, status_state};
 use crate::view::tables::{cell, error_of, table};
 
 pub(super) async fn page(request: &AuthorizedRequest, overview: &Overview) -> Result<Page> {
+    if request.text("key").is_none() && request.text(KEY_OF).is_none() {
+        let lead = html! { "Enter an ordering key, such as a customer’s id, to list or erase its timers and events." };
+        return Ok(
+            Page::new("Timeline", "relaybus timeline KEY", key_field(request))
+                .lead(lead)
+                .still(),
+        );
+    }
     let (key, now) = (request.needed_key().await?, overview.read_at);
     let found: Timeline = scan(request, &key).await?;
     let columns = [
@@ -21,16 +31,38 @@ pub(super) async fn page(request: &AuthorizedRequest, overview: &Overview) -> Re
         ("Handlers", "stacked"),
         ("Stored", "num stacked"),
     ];
-    let rows = found.events.iter().map(|one| row(request, one, now));
-    let progress = html! { @if found.next.is_some() { "searched " (number(found.scanned)) " events for this page" } };
+    let rows = found
+        .events
+        .iter()
+        .filter(|one| !one.is_folded())
+        .map(|one| row(request, one, now));
+    let erased: Option<String> = found.erased_events(now);
+    let no_rows: &str = match (&erased, request.text("after")) {
+        (None, None) => {
+            "No stored event has this key. Its events may have been purged, or it is misspelt."
+        }
+        _ => "No further events have this key.",
+    };
+    let progress = html! { @if found.next.is_some() && found.scanned > 0 { "searched " (number(found.scanned)) " events for this page" } };
     let body = html! {
-        div.filters { (button(request, &Action::erase_key(key.clone()))) }
+        div.filters { (key_field(request)) (button(request, &Action::erase_key(key.clone()))) }
         div.stack {
+            @if let Some(record) = &found.erasure {
+                p.warning {
+                    "An erasure of this key is unfinished: " (record.outcome) ". "
+                    @if request.may_act() { a.btn.small href=(request.to("/plan").with("continue", record.number)) { "Continue…" } }
+                }
+            }
             @if !found.timers.is_empty() { (card("Timers", html! {}, super::timers::list(request, &found.timers, now))) }
             (card("Events", progress, if found.events.is_empty() && found.next.is_some() {
                 unfinished_scan()
             } else {
-                table("The key’s events, newest first", "No further events have this key.", columns, rows)
+                html! {
+                    @if erased.is_none() || !found.events.iter().all(TimelineEvent::is_folded) {
+                        (table("The key’s events, newest first", no_rows, columns, rows))
+                    }
+                    @if let Some(line) = &erased { p.body.soft { (line) "." } }
+                }
             }))
         }
         (more(request, "after", found.next))
@@ -39,6 +71,31 @@ pub(super) async fn page(request: &AuthorizedRequest, overview: &Overview) -> Re
     let lead =
         html! { "The timers and stored events with the key " bdi.mono { (short(&key, 300)) } "." };
     Ok(Page::new("Timeline", command, body).lead(lead).still())
+}
+
+fn key_field(request: &AuthorizedRequest) -> Markup {
+    html! {
+        form.filters.row action=(request.to("/timeline")) {
+            label.field { "Ordering key" input name="key" required value=[request.text("key")]; }
+            button.btn { "Show" }
+        }
+    }
+}
+
+/// The ways to widen or narrow the plan of an erasure.
+pub(super) fn erase_options(
+    request: &AuthorizedRequest,
+    action: &Action,
+    discards: bool,
+) -> Markup {
+    html! {
+        form.body.row.below method="post" action=(request.to("/plan")) {
+            input type="hidden" name="action" value=(packed(action));
+            label.field { "Limit to an event type, or add one" input name="type" required; }
+            button.btn { "Update the plan" }
+        }
+        @if !discards { div.body.below { (plan_link(request, &action.clone().discard_work(), "", "Also delete unfinished work…")) } }
+    }
 }
 
 /// Continues the scan until it has filled a page, or its time is up.
@@ -54,6 +111,7 @@ async fn scan(request: &AuthorizedRequest, key: &OrderingKey) -> Result<Timeline
         found.events.extend(later.events);
         (found.scanned, found.next) = (found.scanned + later.scanned, later.next);
     }
+    found.events.sort_by_key(|one| Reverse(one.event.stored_at));
     Ok(found)
 }
 
@@ -69,7 +127,11 @@ fn row(request: &AuthorizedRequest, one: &TimelineEvent, now: Timestamp) -> [Mar
             div.row {
                 @for (handler, status) in one.statuses() {
                     a.pill href=(request.to_delivery(&DeliveryId::new(handler.clone(), event.id.clone()))) {
-                        (handler) " " (status_state(status))
+                        (handler) " "
+                        @match one.deliveries.iter().find(|own| own.id.handler() == handler) {
+                            None => (status_state(status)),
+                            own => (delivery_state(own)),
+                        }
                     }
                 }
             }

@@ -152,14 +152,20 @@ async fn the_overview_reports_retrying_deliveries_until_an_operator_dead_letters
     let joined = |_| Joined {
         about: serde_json::from_str("1").unwrap(),
     };
-    bus.publish_all_detached((0..7).map(joined).collect::<EventBatch>())
+    bus.publish_all_detached((0..6).map(joined).collect::<EventBatch>())
         .await
         .unwrap();
+    bus.publish_detached(joined(6)).key("u6").await.unwrap();
     bus.drain().await.unwrap();
     bus.start().await.unwrap();
     let router: &Router = &dashboard(bus.admin()).router();
     let overview =
         async || serde_json::from_str::<Value>(&page(router, "/api/v1/overview").await).unwrap();
+    assert!(
+        page(router, "/timeline?key=u6")
+            .await
+            .contains(">retrying<")
+    );
     let before: Value = overview().await;
     assert_eq!(
         (
@@ -176,6 +182,11 @@ async fn the_overview_reports_retrying_deliveries_until_an_operator_dead_letters
 
     let action: &str =
         r#"{"do":"giveUpRetries","selection":{"handler":"mail","message":"partner"}}"#;
+    let packed: String = BASE64_URL_SAFE_NO_PAD.encode(action);
+    let preview: String = page(router, &format!("/plan?action={packed}")).await;
+    let releasing: Action = serde_json::from_str::<Action>(action).unwrap().release();
+    let link: String = BASE64_URL_SAFE_NO_PAD.encode(serde_json::to_string(&releasing).unwrap());
+    assert!(preview.contains(&link), "{preview}");
     let plan: String = ask(router, "/api/v1/plan", &[TOKEN, JSON], action).await.1;
     let record: String = ask(
         router,

@@ -159,7 +159,9 @@ impl Admin {
         if let (Why::Running { since: None, .. }, Some(rate)) =
             (why, policy.and_then(|policy| policy.key_rate.as_ref()))
         {
-            *sentence += &format!(". It stays claimed while it waits for `key_rate = \"{rate}\"`");
+            *sentence += &format!(
+                ". It stays claimed while it waits for `key_rate = \"{rate}\"`, unless you pause its key"
+            );
         }
         if let Some(cause) = self.outside_cause(head, why, facts).await {
             *sentence += &cause;
@@ -414,9 +416,7 @@ impl Facts {
             Action::EndSession {
                 session: session.to_owned(),
             },
-            Action::GiveUp {
-                delivery: running.id.clone(),
-            },
+            Action::give_up(running.id.clone()),
             Action::Resume(target),
         ];
         steps.into_iter().skip(is_paused.into()).collect()

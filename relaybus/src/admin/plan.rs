@@ -9,6 +9,7 @@ use super::action::{Action, DeadLetters, to_type};
 use super::errors::pattern_in;
 use super::filters::filter_of;
 use super::handle::Admin;
+use super::retries::STAYS_BLOCKED;
 use super::subscriptions::Retired;
 use super::why::Why;
 use super::words::{counted, number, span, time};
@@ -36,7 +37,7 @@ pub struct Plan {
     /// How many items the action would change. Zero means that there is nothing to do, and `None` means that the
     /// count is not known until the action runs.
     pub count: Option<Count>,
-    /// A lower bound on the number of dead letters or pending deliveries that the action would delete
+    /// A lower bound on the number of dead letters, pending deliveries and erased timers that the action would delete
     /// permanently.
     #[serde(default)]
     pub deletes: u64,
@@ -132,11 +133,12 @@ impl Admin {
                 self.plan_run_retries(&mut plan, selection, *first, *spread)
                     .await?
             }
-            Action::GiveUpRetries { selection } => {
-                self.plan_give_up_retries(&mut plan, selection).await?
+            Action::GiveUpRetries { selection, release } => {
+                self.plan_give_up_retries(&mut plan, selection, *release)
+                    .await?
             }
             Action::RunNow { delivery }
-            | Action::GiveUp { delivery }
+            | Action::GiveUp { delivery, .. }
             | Action::Deliver { delivery } => {
                 self.plan_one(&mut plan, delivery).await?;
             }
@@ -165,8 +167,8 @@ impl Admin {
             Action::ClearRetention { setting } => {
                 self.plan_clear_retention(&mut plan, setting).await?;
             }
-            Action::EraseKey { key } => self.plan_erase(&mut plan, key).await?,
-            Action::CancelTimer { name } => self.plan_cancel_timer(&mut plan, name)?,
+            Action::EraseKey { .. } => self.plan_erase(&mut plan).await?,
+            Action::CancelTimer { name } => self.plan_cancel_timer(&mut plan, name).await?,
             Action::SkipBackfill { handler } => self.plan_skip_backfill(&mut plan, handler).await?,
             Action::Backfill { handler, since } => {
                 self.plan_backfill(&mut plan, handler, *since).await?
@@ -245,7 +247,8 @@ impl Admin {
                     plan.warnings.push(found.sentence);
                 }
             }
-            (Action::GiveUp { .. }, Some(_)) => {
+            (Action::GiveUp { release, .. }, Some(pending)) => {
+                let parks: bool = self.parking(id.handler(), *release).await?.parks(&pending);
                 plan.notes
                     .push("the delivery becomes a dead letter, which you can requeue later".into());
                 if let Why::Behind { first, .. } = &found.why
@@ -255,6 +258,9 @@ impl Admin {
                         "The key stays blocked by the parked dead letter {}",
                         first.id
                     ));
+                } else if parks {
+                    plan.warnings
+                        .push(format!("Later events with the same key {STAYS_BLOCKED}"));
                 } else if !found.behind.is_zero() {
                     let later = counted(found.behind, "later event", "later events");
                     plan.warnings.push(format!(
@@ -295,11 +301,14 @@ impl Admin {
             Some(key) => format!("The key {key} of {handler}"),
             None => format!("The handler {handler}"),
         };
-        let is_paused = self
-            .pauses()
-            .await?
-            .iter()
-            .any(|pause| pause.target == *target);
+        let is_paused: bool = match plan.action {
+            Action::Pause(_) => self.has_lasting_pause(target).await?,
+            _ => self
+                .pauses()
+                .await?
+                .iter()
+                .any(|pause| pause.target == *target),
+        };
         let mut limits = 0;
         if matches!(plan.action, Action::Resume(_)) && target.key.is_none() {
             let all = self.rate_limits_at(plan.at).await?;

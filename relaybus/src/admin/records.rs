@@ -181,7 +181,10 @@ pub(crate) enum Stage {
     DiscardingPending,
     DiscardingDead,
     Cancelling,
+    /// Only release 0.12.0 writes this stage of an erasure.
     CancellingTimers,
+    /// Release 0.12.0 cannot read this stage, so it cannot continue the erasure by its own rules.
+    Erasing,
 }
 
 impl Progress {
@@ -201,13 +204,15 @@ impl Progress {
     }
 
     pub(super) fn shown(self, record: &Record) -> ActionRecord {
+        let erasure: Erasure = self.erasure.clone().unwrap_or_default();
         let left_to_delete = match self.action {
             _ if record.is_finished => 0,
             Action::Discard { .. } => self.deletes.saturating_sub(self.selected),
             // Dead letters go first.
-            Action::Purge { .. } | Action::Unsubscribe { .. } | Action::EraseKey { .. } => {
+            Action::Purge { .. } | Action::Unsubscribe { .. } => {
                 self.deletes.saturating_sub(record.count)
             }
+            Action::EraseKey { .. } => self.deletes.saturating_sub(erasure.deleted(record)),
             _ => self.deletes,
         };
         let unsubscribed = match self.action {
@@ -217,9 +222,8 @@ impl Progress {
         let count: u64 = match self.action {
             Action::CancelTimer { .. } => self.selected,
             Action::ClearRetention { .. } | Action::SkipBackfill { .. } => self.planned,
-            Action::EraseKey { .. } => {
-                record.count + self.erasure.as_ref().map_or(0, Erasure::changed)
-            }
+            Action::EraseKey { .. } => erasure.changed(record),
+            Action::Pause(_) => record.count.min(1),
             _ => record.count.saturating_sub(self.uncounted),
         };
         ActionRecord {
@@ -267,11 +271,7 @@ impl Progress {
                 "The cancel has begun".to_owned()
             }
             Action::CancelTimer { .. } => "No timer with this name was pending".to_owned(),
-            Action::EraseKey { .. } => self
-                .erasure
-                .clone()
-                .unwrap_or_default()
-                .outcome(record.count, record.is_finished),
+            Action::EraseKey { .. } => self.erasure.clone().unwrap_or_default().outcome(record),
             Action::SkipBackfill { .. } if self.planned > 0 => {
                 "The past events are skipped".to_owned()
             }
@@ -395,7 +395,7 @@ impl Admin {
             Action::Requeue { selection, .. } | Action::Discard { selection } => {
                 &mut selection.message
             }
-            Action::RunRetries { selection, .. } | Action::GiveUpRetries { selection } => {
+            Action::RunRetries { selection, .. } | Action::GiveUpRetries { selection, .. } => {
                 &mut selection.message
             }
             _ => return record,

@@ -1,23 +1,29 @@
 //! Lists the timers and events of one ordering key, each event with the state of its deliveries.
 
+use std::cmp::Reverse;
 use std::time::Duration;
 
 use serde::Serialize;
 
 use super::deliveries::EventView;
 use super::handle::Admin;
+use super::records::ActionRecord;
 use super::timers::Timer;
+use super::words::{counted, time};
+use crate::clock::Timestamp;
 use crate::error::Result;
 use crate::event::OrderingKey;
 use crate::handler_id::HandlerId;
 use crate::store::operate::bodies::{EVENTS_AT_ONCE, with_body};
-use crate::store::operate::{Delivery, StoredEvent};
+use crate::store::operate::{Count, Delivery, StoredEvent};
 use crate::store::{DEFAULT_PAGE, DeliveryStatus, is_erased};
 
 /// How long one call spends scanning.
 const BUDGET: Duration = Duration::from_millis(500);
 /// Begins a cursor within the timers, which are scanned before the events.
 const IN_TIMERS: &str = "t:";
+/// The cursor of the first page of events.
+const FIRST_EVENTS: &str = ".";
 
 /// One page of [`Admin::timeline`].
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
@@ -26,9 +32,11 @@ const IN_TIMERS: &str = "t:";
 pub struct Timeline {
     /// The pending timers whose events have the key, earliest due time first.
     pub timers: Vec<Timer>,
-    /// The key's stored events, newest first. PostgreSQL lists them in descending order of id, which is the same unless
-    /// publishers choose the ids.
+    /// The key's stored events, newest first. On PostgreSQL, a later page can have newer events if publishers choose
+    /// the ids.
     pub events: Vec<TimelineEvent>,
+    /// On the first page, an erasure of the key that has not finished. [`Admin::continue_action`] finishes it.
+    pub erasure: Option<ActionRecord>,
     /// About how many stored events this call has scanned.
     pub scanned: u64,
     /// The cursor for the next page, or `None` on the last page.
@@ -48,7 +56,44 @@ pub struct TimelineEvent {
     pub deliveries: Vec<Delivery>,
 }
 
+impl Timeline {
+    /// Not public API. The line that stands for the folded events.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn erased_events(&self, now: Timestamp) -> Option<String> {
+        let folded = self.events.iter().filter(|one| one.is_folded());
+        let times = folded.clone().map(|one| one.event.stored_at);
+        let (first, last) = (
+            time(times.clone().min()?, now),
+            time(times.clone().max()?, now),
+        );
+        let events: String = counted(
+            Count::Exact(times.count() as u64),
+            "erased event",
+            "erased events",
+        );
+        let removed = folded
+            .flat_map(TimelineEvent::statuses)
+            .filter(|(_, status)| status.is_none());
+        let removed: String = counted(
+            Count::Exact(removed.count() as u64),
+            "delivery",
+            "deliveries",
+        );
+        Some(format!(
+            "{events}, stored from {first} to {last}, with {removed} removed unhandled"
+        ))
+    }
+}
+
 impl TimelineEvent {
+    /// Not public API. Whether the event is erased and has no delivery left, so that views do not list it.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn is_folded(&self) -> bool {
+        self.is_erased && self.deliveries.is_empty()
+    }
+
     /// Returns each of the event's handlers with the status of its delivery, or `None` if that was removed unhandled.
     pub fn statuses(&self) -> impl Iterator<Item = (&HandlerId, Option<DeliveryStatus>)> {
         let status = |handler| (handler, self.event.status_of(handler, &self.deliveries));
@@ -72,6 +117,10 @@ impl Admin {
     pub async fn timeline(&self, key: &OrderingKey, after: Option<&str>) -> Result<Timeline> {
         let deadline: Duration = self.clock.monotonic() + BUDGET;
         let mut timeline = Timeline::default();
+        if after.is_none() {
+            let newest = self.unfinished_erasures(key).await?.into_iter().next();
+            timeline.erasure = newest.map(|(record, progress)| progress.shown(&record));
+        }
         let mut cursor: String = after.unwrap_or(IN_TIMERS).to_owned();
         loop {
             timeline.next = if let Some(after) = cursor.strip_prefix(IN_TIMERS) {
@@ -83,12 +132,14 @@ impl Admin {
                         .into_iter()
                         .filter(|one| one.key.as_ref() == Some(key)),
                 );
-                Some(
-                    page.next
-                        .map_or_else(|| ".".to_owned(), |next| format!("{IN_TIMERS}{next}")),
-                )
+                Some(page.next.map_or_else(
+                    || FIRST_EVENTS.to_owned(),
+                    |next| format!("{IN_TIMERS}{next}"),
+                ))
             } else {
-                let page = self.key_page(key, Some(&cursor)).await?;
+                let page = self
+                    .key_page(key, Some(&*cursor).filter(|text| *text != FIRST_EVENTS))
+                    .await?;
                 timeline
                     .events
                     .extend(self.timeline_events(page.events).await?);
@@ -100,9 +151,13 @@ impl Admin {
                 Some(next) if !is_full && self.clock.monotonic() < deadline => {
                     cursor.clone_from(next)
                 }
-                _ => return Ok(timeline),
+                _ => break,
             }
         }
+        timeline
+            .events
+            .sort_by_key(|one| Reverse(one.event.stored_at));
+        Ok(timeline)
     }
 
     async fn timeline_events(&self, events: Vec<StoredEvent>) -> Result<Vec<TimelineEvent>> {

@@ -20,6 +20,7 @@ use super::{
 };
 use crate::clock::Timestamp;
 use crate::error::{Error, Result};
+use crate::store::operate::Delivery;
 
 /// The [`Family`] of the type-erased [`AnyStore`]. A family is a marker type that determines which transaction types a
 /// store accepts. `AnyStore` accepts only [`AnyTransaction`].
@@ -298,6 +299,11 @@ trait DynStore: Send + Sync {
         batch: &'a AppendBatch,
     ) -> BoxFuture<'a, Result<Appended>>;
     for_handle_methods!(declare);
+    fn mark_announced<'a>(
+        &'a self,
+        transaction: &'a mut AnyTransaction,
+        letters: &'a [&'a Delivery],
+    ) -> BoxFuture<'a, Result<bool>>;
     fn complete_in<'a>(
         &'a self,
         transaction: &'a mut AnyTransaction,
@@ -342,6 +348,17 @@ impl<S: EventStore> DynStore for Erased<S> {
     }
 
     for_handle_methods!(call_store);
+
+    fn mark_announced<'a>(
+        &'a self,
+        transaction: &'a mut AnyTransaction,
+        letters: &'a [&'a Delivery],
+    ) -> BoxFuture<'a, Result<bool>> {
+        Box::pin(async move {
+            let handle = transaction_of::<S>(transaction)?.handle();
+            self.0.mark_announced(handle, letters).await
+        })
+    }
 
     fn complete_in<'a>(
         &'a self,
@@ -394,6 +411,14 @@ impl EventStore for AnyStore {
     }
 
     for_handle_methods!(call_erased);
+
+    fn mark_announced<'a>(
+        &'a self,
+        transaction: &'a mut AnyTransaction,
+        letters: &'a [&'a Delivery],
+    ) -> impl Future<Output = Result<bool>> + Send {
+        self.store.mark_announced(transaction, letters)
+    }
 
     fn complete_in<'a>(
         &'a self,

@@ -1,10 +1,10 @@
 //! Admin queries for events: by id, by id prefix, or newest first.
 
-use mongodb::bson::{Bson, Document, doc};
+use mongodb::bson::{Bson, Document, RawDocumentBuf, doc};
 use relaybus::Result;
 use relaybus::event::{EventId, OrderingKey};
 use relaybus::store::operate::{
-    EventSearch, KEY_WINDOW, Page, StoredEvent, invalid_cursor, largest_body,
+    EventSearch, KEY_MATCHES, KEY_WINDOW, Page, StoredEvent, invalid_cursor, largest_body,
 };
 
 use super::Operator;
@@ -79,12 +79,18 @@ impl Operator {
         key: &OrderingKey,
         after: Option<&str>,
     ) -> Result<Page<EventId>> {
-        let mut filter = doc! { "at": { "$gte": i64::MIN } };
-        if let Some(text) = after {
+        // A cursor within a window also holds the window's end, so that the end is searched once.
+        let (start, end) = after
+            .and_then(|text| text.split_once('.'))
+            .map_or((after, None), |(start, end)| (Some(start), Some(end)));
+        let parse = |text: &str| {
             let parsed = text
                 .split_once('_')
                 .and_then(|(at, n)| at.parse::<i64>().ok().zip(n.parse::<i64>().ok()));
-            let (at, n) = parsed.ok_or_else(|| invalid_cursor(text))?;
+            parsed.ok_or_else(|| invalid_cursor(text))
+        };
+        let mut filter = doc! { "at": { "$gte": i64::MIN } };
+        if let Some((at, n)) = start.map(parse).transpose()? {
             filter = doc! { "at": { "$lte": at }, "$nor": [{ "at": at, "n": { "$gte": n } }] };
         }
         let newest_first = |filter: Document| {
@@ -98,9 +104,16 @@ impl Operator {
             .then(doc! { "$project": { "_id": 0, "at": 1, "n": 1 } })
             .then(doc! { "$skip": long(KEY_WINDOW - 1) })
             .then(doc! { "$limit": 1 });
-        let last = commands.fetch_hinted("age", last).await?.pop();
-        let last: Option<(i64, i64)> =
-            last.and_then(|one| number_at(&one, "at").zip(number_at(&one, "n")));
+        let position = |one: &RawDocumentBuf| number_at(one, "at").zip(number_at(one, "n"));
+        let last: Option<(i64, i64)> = match end {
+            Some("") => None,
+            Some(text) => Some(parse(text)?),
+            None => commands
+                .fetch_hinted("age", last)
+                .await?
+                .last()
+                .and_then(position),
+        };
         let mut conditions = vec![
             filter,
             doc! { "$or": [{ "k": key.as_str() }, { "ko": key.as_str() }] },
@@ -108,12 +121,20 @@ impl Operator {
         conditions.extend(last.map(
             |(at, n)| doc! { "at": { "$gte": at }, "$nor": [{ "at": at, "n": { "$lt": n } }] },
         ));
-        let of_key =
-            newest_first(doc! { "$and": conditions }).then(doc! { "$project": { "_id": 1 } });
-        let found = rows(commands.fetch_hinted("age", of_key).await?)?;
+        let of_key = newest_first(doc! { "$and": conditions })
+            .then(doc! { "$limit": long(KEY_MATCHES) })
+            .then(doc! { "$project": { "at": 1, "n": 1 } });
+        let found: Vec<RawDocumentBuf> = commands.fetch_hinted("age", of_key).await?;
+        let mut next: Option<String> = last.map(|(at, n)| format!("{at}_{n}"));
+        if let Some((at, n)) = found.get(KEY_MATCHES - 1).and_then(position) {
+            next = Some(format!("{at}_{n}.{}", next.unwrap_or_default()));
+        }
         Ok(Page {
-            items: found.into_iter().filter_map(|row| row.event_id).collect(),
-            next: last.map(|(at, n)| format!("{at}_{n}")),
+            items: rows(found)?
+                .into_iter()
+                .filter_map(|row| row.event_id)
+                .collect(),
+            next,
         })
     }
 }

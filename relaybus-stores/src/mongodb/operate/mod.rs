@@ -197,6 +197,16 @@ impl AdminStore for Operator {
         Box::pin(self.events_page(query))
     }
 
+    fn has_timers(&self) -> Answer<'_, bool> {
+        Box::pin(async move {
+            Ok(!self
+                .schema
+                .indexes(self.db.connections.timers())
+                .await?
+                .is_empty())
+        })
+    }
+
     fn lists_newest_first(&self) -> bool {
         true
     }

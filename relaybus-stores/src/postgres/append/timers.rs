@@ -36,16 +36,16 @@ const LISTING: &str = "list timers";
 const LIST_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// A statement for the caller's transaction.
-struct Call<'a> {
+pub(super) struct Call<'a> {
     /// Names the operation in error messages.
-    what: &'static str,
-    statement: &'a Statement,
+    pub(super) what: &'static str,
+    pub(super) statement: &'a Statement,
     /// The statement's parameters except the last, `required`. `run_checked` appends that one, which tells the
     /// statement how to check the caller's transaction.
-    values: Values<'a>,
-    columns: &'static [PgColumn],
-    prepares: bool,
-    event: Option<&'a NewEvent>,
+    pub(super) values: Values<'a>,
+    pub(super) columns: &'static [PgColumn],
+    pub(super) prepares: bool,
+    pub(super) event: Option<&'a NewEvent>,
 }
 
 impl Publisher {
@@ -54,7 +54,8 @@ impl Publisher {
         mut handle: PgHandle<'_>,
         timer: &TimerWrite<'_>,
     ) -> Result<TimerFound> {
-        require_enabled(self.db.options.timers, "postgres")?;
+        // An admin action can cancel a timer without the option.
+        require_enabled(self.db.options.timers || timer.body.is_none(), "postgres")?;
         if let Some(event) = timer.event {
             check(&AppendBatch::new(vec![event.clone()], timer.now))?;
         }
@@ -131,7 +132,11 @@ impl Publisher {
 
     /// Runs a timer statement in the caller's transaction. Makes the same checks as an append that the transaction is
     /// still open (see `append/atomicity`), so that a timer cannot commit without the caller's data.
-    async fn run_checked(&self, handle: &mut PgHandle<'_>, mut call: Call<'_>) -> Result<Rows> {
+    pub(super) async fn run_checked(
+        &self,
+        handle: &mut PgHandle<'_>,
+        mut call: Call<'_>,
+    ) -> Result<Rows> {
         if let Some(state) = handle.state()
             && std::mem::replace(&mut state.call_in_progress, true)
         {
@@ -167,7 +172,6 @@ impl Publisher {
     /// Lists the timers that match `query`. The values are written into the SQL as literals, so the query takes one
     /// round trip even through a pooler, and is planned for the table's current size.
     pub(crate) async fn list_timers(&self, query: &TimerQuery) -> Result<Vec<StoredTimer>> {
-        require_enabled(self.db.options.timers, "postgres")?;
         let (after_due, after_name): (String, &str) = match &query.after {
             Some((due_at, name)) => (Time::from(*due_at).to_string(), name),
             None => ("-infinity".to_owned(), ""),

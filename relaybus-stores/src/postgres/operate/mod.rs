@@ -156,6 +156,10 @@ impl AdminStore for Operator {
         self.answer(self.deliveries_page(query))
     }
 
+    fn has_timers(&self) -> Answer<'_, bool> {
+        self.answer(self.db.schema.has_table("timers"))
+    }
+
     fn lists_newest_first(&self) -> bool {
         false
     }

@@ -69,6 +69,7 @@ use super::retention::Retention;
 use super::transaction::Transactions;
 use crate::forward::forward;
 use crate::sqlite::connection::pool;
+use crate::sqlite::encoding::args::Binds;
 
 /// Runs admin queries and actions, and changes subscriptions.
 #[derive(Debug)]
@@ -159,6 +160,15 @@ impl AdminStore for Operator {
         _now: Timestamp,
     ) -> Answer<'a, DeliveryPage> {
         Box::pin(self.deliveries_page(query))
+    }
+
+    fn has_timers(&self) -> Answer<'_, bool> {
+        let found = self.fetch(
+            &self.db.sql.operate.has_timers,
+            Binds::default(),
+            |_| Ok(()),
+        );
+        Box::pin(async move { Ok(!found.await?.is_empty()) })
     }
 
     fn lists_newest_first(&self) -> bool {

@@ -23,12 +23,14 @@ pub(super) async fn apply(store: &Operator, step: &Step) -> Result<Record> {
     let mut deletes = Deletes::default();
     for &(ref change, now) in &step.changes {
         match change {
-            // Two actions need work before the transaction begins. A purge selects its rows without the write lock. A
-            // hand-over first finishes the takeover of ended sessions, in separate transactions.
+            // Some changes need work before the transaction begins. A purge selects its rows without the write lock. A
+            // hand-over or a discard first finishes the takeover of ended sessions, in separate transactions.
             Change::Purge(request) => {
                 deletes = store.retention.deletes_of_step(step, request).await?
             }
-            Change::HandOver { .. } => store.sessions.take_over_ended(now).await?,
+            Change::HandOver { .. } | Change::DiscardPending(_) => {
+                store.sessions.take_over_ended(now).await?
+            }
             _ => {}
         }
     }
@@ -101,15 +103,17 @@ async fn change(
                 let binds = pending_binds(delivery).with("now", now.as_micros());
                 (vec![Call::new(&sql.run_now, binds)], 0..2)
             }
-            Change::GiveUp(delivery, error) => {
+            Change::GiveUp(delivery, error, parks) => {
+                let give_up = if *parks {
+                    &sql.give_up_parking
+                } else {
+                    &sql.give_up
+                };
                 let binds = pending_binds(delivery)
                     .with("now", now.as_micros())
                     .with("error", error)
                     .with("error_id", ErrorId::of(delivery.id.handler(), error).0);
-                (
-                    vec![Call::new(&sql.give_up, with_key(binds, delivery))],
-                    0..1,
-                )
+                (vec![Call::new(give_up, with_key(binds, delivery))], 0..1)
             }
             Change::Deliver(handler, events) => {
                 let quoted = |id: &EventId| format!("\"{}\"", hex::encode(encode_id(id.as_str())));
@@ -122,7 +126,10 @@ async fn change(
             }
             Change::Pause(pause) => (vec![Call::new(&sql.pause, pause_binds(pause))], 0..1),
             Change::Resume(target) | Change::EndPause(target) => {
-                let resume = Call::new(&sql.resume, target_binds(target));
+                let resume = Call::new(
+                    &sql.resume,
+                    target_binds(target).with("actor", change.only_pause_of()),
+                );
                 let mut ended: u64 = changes(&run(connection, resume).await?, 0);
                 if let Some(handler) = change.ends_rate_limits_of() {
                     ended += store.end_rate_limits(connection, handler).await?;

@@ -26,6 +26,14 @@ impl AdminStore for Mutant {
         self.inner.parts().admin.lists_newest_first()
     }
 
+    fn ids_of_key<'a>(
+        &'a self,
+        key: &'a OrderingKey,
+        after: Option<&'a str>,
+    ) -> Answer<'a, Page<EventId>> {
+        self.inner.parts().admin.ids_of_key(key, after)
+    }
+
     fn count_completed(&self) -> Answer<'_, u64> {
         if self.is(Fault::HasNoHistory) {
             return Box::pin(async { Ok(0) });
@@ -310,7 +318,7 @@ impl Mutant {
             (Fault::RequeuesAtOnce, Change::Requeue(dead)) => {
                 dead.iter_mut().for_each(|(_, due_at)| *due_at = now)
             }
-            (Fault::OverrulesWorkers, Change::GiveUp(seen, _) | Change::RunNow(seen)) => {
+            (Fault::OverrulesWorkers, Change::GiveUp(seen, ..) | Change::RunNow(seen)) => {
                 let located = self
                     .inner
                     .parts()
@@ -320,7 +328,7 @@ impl Mutant {
                     .unwrap();
                 seen.claims = located.deliveries[0].claims;
             }
-            (Fault::GivesUpWithoutAWord, Change::GiveUp(_, error)) => error.clear(),
+            (Fault::GivesUpWithoutAWord, Change::GiveUp(_, error, _)) => error.clear(),
             (Fault::PausesWholeHandlers, Change::Pause(pause)) => pause.target.key = None,
             (Fault::ResumesWholeHandlers, Change::Resume(target)) => target.key = None,
             (Fault::KeepsRateLimits, Change::Resume(target)) => {

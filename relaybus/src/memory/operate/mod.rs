@@ -15,7 +15,7 @@ use super::MemoryParts;
 use super::state::State;
 use crate::clock::Timestamp;
 use crate::error::Result;
-use crate::event::EventId;
+use crate::event::{EventId, OrderingKey};
 use crate::handler_id::HandlerId;
 use crate::store::operate::{
     AdminStore, Answer, Chain, Count, Counting, DeadGroup, DeadRange, Delivery, EventSearch,
@@ -90,6 +90,14 @@ impl AdminStore for MemoryParts {
         limit: usize,
     ) -> Answer<'a, Page<StoredEvent>> {
         self.answer(move |state| state.search(search, limit))
+    }
+
+    fn ids_of_key<'a>(
+        &'a self,
+        key: &'a OrderingKey,
+        after: Option<&'a str>,
+    ) -> Answer<'a, Page<EventId>> {
+        self.answer(move |state| state.ids_of_key(key, after))
     }
 
     fn sessions(&self, now: Timestamp, steady: Timestamp) -> Answer<'_, Vec<Session>> {

@@ -3,12 +3,14 @@
 use crate::clock::Timestamp;
 use crate::error::Result;
 use crate::error_info::ErrorInfo;
+use crate::event::{EventId, OrderingKey};
 use crate::handler_id::HandlerId;
 use crate::memory::admin::public_status;
 use crate::memory::state::{self, EventRow, Place, State, Status};
 use crate::store::DeliveryId;
 use crate::store::operate::{
-    DeadRange, Delivery, ErrorId, EventSearch, Listing, Page, StoredEvent, invalid_cursor,
+    DeadRange, Delivery, ErrorId, EventSearch, KEY_MATCHES, Listing, Page, StoredEvent,
+    invalid_cursor,
 };
 
 /// What a list is sorted by.
@@ -27,6 +29,17 @@ impl State {
             | Listing::Failing(handler)
             | Listing::Parked(handler) => handler,
             Listing::Dead(range) | Listing::DeadInOrder(range) => &range.handler,
+            Listing::Unannounced(since) => {
+                let ranked = self.events.iter().flat_map(|(&position, row)| {
+                    row.deliveries.iter().filter_map(move |one| {
+                        let (_, at) = death_of(one).filter(|(_, at)| at >= since)?;
+                        let (rank, queue) =
+                            ([at.as_micros(), position, one.queue as i64], one.queue);
+                        (!one.is_announced).then_some((rank, Place { queue, position }))
+                    })
+                });
+                return page_of(ranked, after, limit, |place| self.show(place));
+            }
         };
         let ranked = self
             .deliveries_of(handler)
@@ -34,6 +47,23 @@ impl State {
                 Some((rank(listing, place.position, row, delivery)?, place))
             });
         page_of(ranked, after, limit, |place| self.show(place))
+    }
+
+    pub(super) fn ids_of_key(
+        &self,
+        key: &OrderingKey,
+        after: Option<&str>,
+    ) -> Result<Page<EventId>> {
+        let own = self
+            .events
+            .iter()
+            .filter(|(_, row)| row.event.key.as_ref() == Some(key));
+        page_of(
+            own.map(|(at, row)| ([0, 0, -at], row)),
+            after,
+            KEY_MATCHES,
+            |row| Some(row.event.id.clone()),
+        )
     }
 
     pub(super) fn search(
@@ -142,6 +172,7 @@ fn rank(
         Listing::Dead(range) => death_in(range, delivery)
             .map(|(kind, at)| [kind.0.into(), at.as_micros().saturating_neg(), -position]),
         Listing::DeadInOrder(range) => death_in(range, delivery).map(|_| in_order),
+        Listing::Unannounced(_) => None,
     }
 }
 

@@ -70,6 +70,9 @@ pub enum Listing {
     /// for admin actions such as a requeue. It can be slower, because the store may have to scan dead letters outside
     /// the selected [`DeadRange`].
     DeadInOrder(DeadRange),
+    /// The dead letters of all handlers that died at or after this time, and that are not
+    /// [marked as announced](crate::store::EventStore::mark_announced). They are sorted by that time, and then by position.
+    Unannounced(Timestamp),
 }
 
 /// Selects one handler's dead letters by the time at which they were dead-lettered, and optionally by error group. A
@@ -134,6 +137,8 @@ pub fn invalid_cursor(text: &str) -> Error {
 
 /// How many events one call of [`AdminStore::ids_of_key`](super::AdminStore::ids_of_key) examines.
 pub const KEY_WINDOW: usize = 10_000;
+/// After how many matches that call stops early.
+pub const KEY_MATCHES: usize = 100;
 
 /// Which events to read.
 #[derive(Clone, Copy, Debug)]
@@ -190,4 +195,13 @@ pub struct Pause {
     pub actor: String,
     /// The reason that the operator gave.
     pub reason: String,
+}
+
+impl Pause {
+    /// The actor of the pauses with which an erasure stops its key.
+    pub const ERASURE: &str = "an erasure";
+
+    pub(crate) fn is_of_erasure(&self) -> bool {
+        self.actor == Self::ERASURE && self.target.key.is_some()
+    }
 }
