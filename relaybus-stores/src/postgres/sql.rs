@@ -284,6 +284,7 @@ statements! {
         vacuum_holder;
         lock_holders;
         write_freeze;
+        wraparound;
         renewed_session;
         all_pauses;
         records;
@@ -317,6 +318,8 @@ statements! {
         lagging_sequences;
         all_lagging_sequences = lagging_sequences + thorough;
         advance_sequence;
+        unchecked_identity;
+        record_identity;
         subscriptions_version;
         advance_version;
         all_subscriptions;

@@ -505,3 +505,42 @@ async fn no_write_is_repeated_after_a_handler_has_committed_a_shared_transaction
     bus.drain().await.unwrap();
     assert_eq!(count(&store, "orders").await, 5);
 }
+
+#[derive(Event, serde::Serialize, serde::Deserialize)]
+#[event("test.exit.v1")]
+struct Exit(String);
+
+#[consumer(Exit, id = "exits", transactional, timeout = "2s")]
+async fn exits(
+    exit: &Exit,
+    session: &mut ClientSession,
+    store: State<MongoStore>,
+) -> Result<(), BoxError> {
+    let orders = collection(&store, "orders");
+    orders.insert_one(doc! {}).session(&mut *session).await?;
+    session.commit_transaction().await?;
+    match &*exit.0 {
+        "fail" => Err("failed".into()),
+        "postpone" => Err(Error::postponed(Duration::from_secs(60)).into()),
+        "conflict" => Err(Error::SerializationFailure { source: None }.into()),
+        "panic" => std::panic::resume_unwind(Box::new("injected")),
+        "hang" => std::future::pending().await,
+        _ => Ok(()),
+    }
+}
+
+#[tokio::test]
+async fn a_handler_that_has_committed_is_dead_lettered_on_every_exit() {
+    let place = Place::new();
+    let store = place.store().await;
+    store.db().create_collection("orders").await.unwrap();
+    let builder = unsubscribed((*store).clone()).handlers(handlers![exits]);
+    let bus = builder.provide((*store).clone()).build().unwrap();
+    let ways = ["return", "fail", "postpone", "conflict", "panic", "hang"];
+    bus.publish_all_detached(ways.map(|way| Exit(way.to_owned())))
+        .await
+        .unwrap();
+    bus.drain().await.unwrap();
+    let dead = bus.statistics().await.unwrap().dead;
+    assert_eq!((count(&store, "orders").await, dead), (6, 6));
+}

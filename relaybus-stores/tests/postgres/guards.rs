@@ -185,22 +185,12 @@ async fn a_savepoint_costs_no_attempt_when_events_share_a_transaction() {
 }
 
 #[tokio::test]
-async fn a_handler_that_ends_its_transaction_is_retried_only_if_no_write_can_have_committed() {
-    for (is_supplied, steps, rows, status) in [
-        (
-            true,
-            ["COMMIT", WRITE, "SELECT 1 / 0"],
-            1,
-            DeliveryStatus::Dead,
-        ),
-        (
-            true,
-            [CANCELLED, WRITE, "SELECT 1"],
-            1,
-            DeliveryStatus::Dead,
-        ),
-        (false, [WRITE, "COMMIT", WRITE], 1, DeliveryStatus::Dead),
-        (false, [WRITE, CANCELLED, WRITE], 0, DeliveryStatus::Pending),
+async fn a_handler_that_ends_its_transaction_is_not_retried() {
+    for (is_supplied, steps, rows) in [
+        (true, ["COMMIT", WRITE, "SELECT 1 / 0"], 1),
+        (true, [CANCELLED, WRITE, "SELECT 1"], 1),
+        (false, [WRITE, "COMMIT", WRITE], 1),
+        (false, [WRITE, CANCELLED, WRITE], 0),
     ] {
         for handlers in [handlers![by_default], handlers![all_at_once]] {
             let schema = Schema::new();
@@ -223,7 +213,7 @@ async fn a_handler_that_ends_its_transaction_is_retried_only_if_no_write_can_hav
             let left = bus.list_deliveries(&DeliveryQuery::all()).await.unwrap();
             assert_eq!(
                 (stored, left.deliveries[0].status),
-                (rows, status),
+                (rows, DeliveryStatus::Dead),
                 "{steps:?}"
             );
             bus.stop().await.unwrap();

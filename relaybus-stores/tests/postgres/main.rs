@@ -13,6 +13,7 @@
     reason = "tests of real servers, connections and tasks; their names say what they check"
 )]
 
+mod accidental_commits;
 mod admin_kit;
 mod admin_query_costs;
 mod backlogs;

@@ -319,7 +319,7 @@ async fn errors_name_the_access_that_a_database_role_lacks() {
 async fn deployments_that_differ_in_their_search_path_do_not_share_tables_by_accident() {
     let server = Server::start();
     // The default `search_path` selects the schema that is named after the role.
-    server.run("CREATE ROLE blue LOGIN SUPERUSER; CREATE ROLE green LOGIN SUPERUSER; CREATE SCHEMA blue; CREATE SCHEMA green").await;
+    server.run("CREATE ROLE blue LOGIN SUPERUSER; CREATE ROLE green LOGIN SUPERUSER; CREATE SCHEMA blue CREATE TABLE orders (); CREATE SCHEMA green CREATE TABLE orders ()").await;
     let implied = |role| server.builder(role).build().unwrap();
     assert_says(implied("blue").setup().await, r#"`.schema("blue")`"#);
     let tables = "SELECT count(*) FROM pg_class WHERE relname LIKE 'relaybus%'";
@@ -350,12 +350,163 @@ async fn deployments_that_differ_in_their_search_path_do_not_share_tables_by_acc
     implied(first).setup().await.unwrap();
     assert_says(
         implied(other).setup().await,
-        "belong to a bus with another one",
+        &format!("belong to a bus that uses `{first}.orders`"),
     );
     for schema in ["public", other] {
         let named = server.builder(other).schema(schema).build().unwrap();
         named.setup().await.unwrap();
     }
+}
+
+#[tokio::test]
+async fn a_schema_that_hides_no_table_of_another_bus_rejects_no_start() {
+    let server = Server::start();
+    server.run("CREATE ROLE app LOGIN SUPERUSER; CREATE ROLE job LOGIN SUPERUSER; CREATE ROLE staging LOGIN SUPERUSER; CREATE TABLE orders (); \
+        CREATE TABLE _sqlx_migrations (); CREATE SCHEMA job CREATE TABLE _sqlx_migrations () CREATE TABLE notes ()").await;
+    server
+        .run(&server.builder("job").schema_sql().unwrap())
+        .await;
+    let start = async |role| server.builder(role).build().unwrap().setup().await;
+    start("job").await.unwrap();
+    start("app").await.unwrap();
+    for change in ["CREATE SCHEMA app", "DROP SCHEMA app, job CASCADE"] {
+        server.run(change).await;
+        start("app").await.unwrap();
+    }
+    // The application's tables are protected although it did not start first.
+    server
+        .run("CREATE SCHEMA staging CREATE TABLE orders ()")
+        .await;
+    assert_says(start("staging").await, "`public.orders`");
+    start("app").await.unwrap();
+}
+
+#[tokio::test]
+async fn a_start_creates_no_second_set_of_tables_on_its_search_path() {
+    let server = Server::start();
+    server.store("postgres").setup().await.unwrap();
+    server
+        .run("ALTER ROLE postgres SET search_path = public, shop")
+        .await;
+    let implied = server.builder("postgres").build().unwrap();
+    assert_says(implied.setup().await, r#"`.schema("shop")`"#);
+}
+
+#[tokio::test]
+async fn a_role_that_cannot_repair_the_functions_of_a_copied_schema_does_not_start() {
+    let server = Server::start();
+    server.store("postgres").setup().await.unwrap();
+    server.run("ALTER SCHEMA shop RENAME TO copy; CREATE ROLE app LOGIN; GRANT USAGE ON SCHEMA copy TO app; \
+        GRANT ALL ON ALL TABLES IN SCHEMA copy TO app; GRANT ALL ON ALL SEQUENCES IN SCHEMA copy TO app").await;
+    server.store("postgres").setup().await.unwrap();
+    server
+        .run("SELECT copy.relaybus_publish('note.v1', '{}')")
+        .await;
+    assert_eq!(
+        server
+            .number("SELECT count(*) FROM shop.relaybus_events")
+            .await,
+        1
+    );
+
+    let copy = |role| server.builder(role).schema("copy").build().unwrap();
+    assert_says(
+        copy("app").setup().await,
+        "run `relaybus setup` as the owner",
+    );
+    copy("postgres").setup().await.unwrap();
+    copy("app").setup().await.unwrap();
+}
+
+/// The events wait for their first handler, so no delivery reveals that the sequence is behind.
+#[tokio::test]
+async fn the_first_start_on_a_replicated_copy_compares_the_sequence_with_all_events() {
+    const EVENTS: &str = "SELECT count(*) FROM shop.relaybus_events";
+    let (old, new) = (Server::start(), Server::start());
+    let start = async |server: &Server| {
+        let bus = RelayBus::builder(server.store("postgres")).build().unwrap();
+        bus.start().await.unwrap();
+        bus
+    };
+    let publisher = start(&old).await;
+    old.run("CREATE PUBLICATION everything FOR ALL TABLES")
+        .await;
+    new.store("postgres").setup().await.unwrap();
+    new.run("TRUNCATE shop.relaybus_meta; SELECT nextval('shop.relaybus_numbers')")
+        .await;
+    let address = old.0.address();
+    new.run(&format!(
+        "CREATE SUBSCRIPTION everything CONNECTION '{address}' PUBLICATION everything"
+    ))
+    .await;
+    let unready = "SELECT count(*) FROM pg_subscription_rel WHERE srsubstate <> 'r'";
+    until("the tables are copied", async || {
+        new.number(unready).await == 0
+    })
+    .await;
+    // A check during the replication must not count.
+    new.store("postgres").complete_setup().await.unwrap();
+    let notes: Vec<Note> = (1..=20).map(note).collect();
+    publisher.publish_all_detached(notes).await.unwrap();
+    until("the events are copied", async || {
+        new.number(EVENTS).await == 20
+    })
+    .await;
+    new.run("DROP SUBSCRIPTION everything").await;
+
+    start(&new).await.publish_detached(note(21)).await.unwrap();
+    let identity = "SELECT value FROM shop.relaybus_meta WHERE name = 'identity'";
+    let (_worker, seen) = started(new.store("postgres"), DispatcherOptions::default()).await;
+    until("all are handled", async || seen.numbers().len() == 21).await;
+    assert_eq!(seen.numbers(), Vec::from_iter(1..=21));
+    assert_ne!(old.number(identity).await, new.number(identity).await);
+}
+
+#[tokio::test]
+async fn a_worker_stays_unready_while_the_server_rejects_writes() {
+    let server = Server::start();
+    let (worker, seen) = started(server.store("postgres"), DispatcherOptions::default()).await;
+    server
+        .run("ALTER SYSTEM SET default_transaction_read_only = on")
+        .await;
+    server.run("SELECT pg_reload_conf()").await;
+    until("it is unready", async || !worker.is_ready()).await;
+    let before: usize = seen.failures().len();
+    until("it has failed repeatedly", async || {
+        // The health check reads from the store, which succeeds.
+        assert!(!worker.health().await.ready);
+        seen.failures().len() > before + 6
+    })
+    .await;
+    server
+        .run("ALTER SYSTEM RESET default_transaction_read_only")
+        .await;
+    server.run("SELECT pg_reload_conf()").await;
+    until("it is ready", async || worker.is_ready()).await;
+}
+
+#[tokio::test]
+async fn the_overview_names_a_wraparound_that_stops_the_workers() {
+    let server = Server::start();
+    let manual = DispatcherOptions::default().enabled(false);
+    let (publisher, _) = started(server.store("postgres"), manual).await;
+    publisher.publish_detached(note(1)).await.unwrap();
+    // Autovacuum cannot freeze a temporary table. `VACUUM` updates the server's limits only if it advances the database's id.
+    let mut holder = PgConnection::connect(server.0.address()).await.unwrap();
+    let age = "CREATE TEMP TABLE old (); UPDATE pg_class SET relfrozenxid = (txid_current() + 2148000000)::text::xid WHERE oid = 'old'::regclass; \
+        UPDATE pg_database SET datfrozenxid = (txid_current() + 2147900000)::text::xid WHERE datname = current_database()";
+    sqlx::raw_sql(age).execute(&mut holder).await.unwrap();
+    server.run("VACUUM pg_am").await;
+    let rejected = publisher.publish_detached(note(2)).await.unwrap_err();
+    assert!(
+        format!("{rejected:?}").contains("wraparound"),
+        "{rejected:?}"
+    );
+    let needs = publisher.admin().overview().await.unwrap().needs;
+    assert!(
+        matches!(&needs[..], [need] if need.headline.contains("wraparound")),
+        "{needs:?}"
+    );
 }
 
 /// The roles and default privileges of a Supabase project.

@@ -6,7 +6,6 @@ use relaybus_stores::PostgresStore;
 use sqlx::{AssertSqlSafe, Executor, PgConnection};
 
 use crate::kit::{Schema, connect};
-use crate::log::Warnings;
 
 const OUTDATED: &str = "use the tables of another schema";
 
@@ -40,7 +39,6 @@ async fn a_renamed_schema_uses_its_own_tables() {
     // Recreate tables under the old schema name, so that the store could use the wrong ones.
     old.builder().build().unwrap().setup().await.unwrap();
 
-    let warnings: Warnings = Warnings::collect();
     let store: PostgresStore = new.builder().build().unwrap();
     let builder = RelayBus::builder(store.clone()).handlers(handlers![notes]);
     let bus: RelayBus<PostgresStore> = builder
@@ -48,12 +46,14 @@ async fn a_renamed_schema_uses_its_own_tables() {
         .build()
         .unwrap();
     for is_set_up in [false, true] {
-        let before: usize = warnings.count(OUTDATED);
-        match is_set_up {
-            true => store.setup().await.unwrap(),
-            false => store.parts().backend.verify().await.unwrap(),
+        if is_set_up {
+            store.setup().await.unwrap();
         }
-        assert_eq!(warnings.count(OUTDATED) > before, !is_set_up);
+        let rejection = store.parts().backend.verify().await.err();
+        assert_eq!(
+            rejection.map(|error| error.to_string().contains(OUTDATED)),
+            (!is_set_up).then_some(true)
+        );
         bus.publish_detached(Note {}).await.unwrap();
         bus.drain().await.unwrap();
         assert_eq!(count(&new, "deliveries").await, 0);

@@ -58,7 +58,42 @@ async fn work_resumes_after_a_connection_hangs_at_any_round_trip() {
     let pauses =
         slow_handlers_share_their_questions(database(&server, "pauses").await, "SELECT 1", 25);
     let lock = a_publish_waits_for_its_key(database(&server, "keys").await);
-    tokio::join!(join_all(cases), queries, pauses, lock);
+    let commit =
+        a_handler_that_has_committed_is_not_taken_for_lost(database(&server, "commit").await);
+    tokio::join!(join_all(cases), queries, pauses, lock, commit);
+}
+
+#[derive(relaybus::Event, serde::Serialize, serde::Deserialize)]
+#[event("silence.committed.v1")]
+struct Committed;
+
+#[relaybus::consumer(Committed, id = "commits", transactional)]
+async fn commits(_: &Committed, tx: &mut sqlx::PgConnection) -> sqlx::Result<()> {
+    tx.execute("INSERT INTO effects DEFAULT VALUES; COMMIT")
+        .await?;
+    std::future::pending().await
+}
+
+async fn a_handler_that_has_committed_is_not_taken_for_lost(options: PgConnectOptions) {
+    let store = PostgresStore::with_options(options).build().unwrap();
+    let pool = store.pool().clone();
+    pool.execute("CREATE TABLE effects ()").await.unwrap();
+    let bus = relaybus::RelayBus::builder(store).handlers(relaybus::handlers![commits]);
+    let bus = bus.build().unwrap();
+    bus.start().await.unwrap();
+    bus.publish_detached(Committed).await.unwrap();
+    let effects = async || {
+        pool.execute("SELECT FROM effects")
+            .await
+            .unwrap()
+            .rows_affected()
+    };
+    until("the call has ended", async || {
+        bus.statistics().await.unwrap().dead == 1 || effects().await > 1
+    })
+    .await;
+    assert_eq!(effects().await, 1);
+    bus.stop().await.unwrap();
 }
 
 pub async fn database(server: &Server, name: &str) -> PgConnectOptions {

@@ -67,7 +67,7 @@ fn assert_says<T: std::fmt::Debug>(result: Result<T>, words: &str) {
 async fn the_timers_table_is_required_only_when_timers_are_enabled() {
     const OBJECTS: &str =
         "SELECT num_nonnulls(to_regclass('@timers'), to_regclass('@timers_due'))::bigint";
-    const REVISIONS: &str = "SELECT sum(value)::bigint FROM @meta";
+    const REVISIONS: &str = "SELECT sum(value)::bigint FROM @meta WHERE name <> 'identity'";
     let desk = Desk::new().await;
     let (plain, timers) = (desk.schema.builder(), desk.schema.builder().timers(true));
     assert!(!plain.schema_sql().unwrap().contains("timers"));

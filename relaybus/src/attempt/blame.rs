@@ -8,7 +8,7 @@
 //! | The handler failed on a later event of a shared transaction | Runs the events before it again, and then that event first |
 //! | A call for several events failed, or the commit did | Runs the first half |
 //! | The transaction conflicted with another | Runs the first half, one batch at a time: see `Batching` |
-//! | A call for several events was postponed for the first time, or rate limited for all of their tenants | Applies that to all of them |
+//! | A call for several events was postponed for the first time, or rate limited for all of their tenants or keys | Applies that to all of them |
 //! | A call for several events was postponed again | Runs the first half, because one event may be the cause: see [`is_split_due`] |
 //! | A shared transaction ended early, could not be protected, or kept a savepoint | Runs one event per transaction for a while: see `Batching` |
 //! | A transaction ended early, and may have committed the writes of several events | Dead-letters all of them, because smaller calls would repeat the writes |
@@ -19,7 +19,7 @@ use super::transactional::is_conflict;
 use super::work::{Progress, Runner};
 use crate::error::{Error, ErrorInfo, Wait};
 use crate::escaped::Escaped;
-use crate::event::TENANT_HEADER;
+use crate::event::Scheduling;
 use crate::observe::log_attempt;
 use crate::panics::guarded_sync;
 use crate::store::{Claimed, LeftSavepoint};
@@ -44,7 +44,7 @@ pub(super) fn effect(
     };
     let given: usize = progress.given.max(1);
     let half: usize = (given / 2).max(1);
-    if is_conflict(engine, ending) {
+    if !progress.may_have_written && is_conflict(engine, ending) {
         if batching.conflicted(engine.clock.monotonic()) {
             tracing::info!(handler = %Escaped(&handler), "a batch conflicted with another transaction, so this handler's batches now run one at a time");
         }
@@ -108,7 +108,9 @@ fn delays_all(error: &Error, deliveries: &[Claimed]) -> bool {
         Ok(Some(Wait::RateLimited {
             of_tenant: true, ..
         })) => deliveries.windows(2).all(|pair| {
-            pair[0].event.headers.get(TENANT_HEADER) == pair[1].event.headers.get(TENANT_HEADER)
+            let [one, next] = [0, 1].map(|index| Scheduling::of(&pair[index].event.headers).tenant);
+            let key = &pair[0].event.key;
+            one == next && (one.is_some() || key.is_some() && *key == pair[1].event.key)
         }),
         Ok(Some(Wait::Postponed(_))) => !deliveries.iter().any(is_split_due),
         wait => matches!(wait, Ok(Some(_))),

@@ -5,6 +5,7 @@
 use std::borrow::Cow;
 use std::panic::AssertUnwindSafe;
 use std::pin::pin;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use futures_util::FutureExt;
@@ -48,6 +49,11 @@ pub(crate) enum Tried {
 impl Runner<'_> {
     /// Tries the first `count` members together. The handler's future has been dropped when this returns.
     pub(crate) async fn run(&self, members: &[Member], count: usize, chain: &mut Chain) -> Tried {
+        if chain.has_written(&members[0].claimed) {
+            let mut failure: Failure = Failure::of(&Error::transaction_ended(None));
+            failure.forbid_retry();
+            return Tried::Ended(SmallVec::from([Ending::Failed(Box::new(failure))]));
+        }
         // A failing batch is split until its first delivery runs alone, so only that one can lose an attempt.
         if let Some(mut failure) = self.left_to_healthy_worker(&members[0].claimed) {
             failure.stored_error = Box::pin(self.stored_error(&members[0].claimed)).await;
@@ -231,9 +237,8 @@ impl Runner<'_> {
             reports::finished(engine, spec, claimed, started, error_of(index));
         }
         let mut endings: SmallVec<Ending, 1> = (0..confirmed).map(|_| Ending::Succeeded).collect();
-        let event_type = &deliveries[0].event.event_type;
-        let is_undecodable = !spec.kind.is_route()
-            && matches!(&ending, Ending::Failed(Error::EventValidation { event_type: own, .. }) if own == event_type);
+        let is_undecodable: bool = matches!(ending, Ending::Failed(Error::EventValidation { .. }))
+            && progress.undecodable().load(Relaxed);
         let mut ending: Ending = ending.kept(&engine.store);
         if let Ending::Failed(failure) = &mut ending {
             if let Some(redacted) = &redacted {

@@ -169,6 +169,14 @@ impl Judge<'_> {
 
     fn waits(&self, claimed: &Claimed, info: ErrorInfo, wait: Wait) -> Judgement {
         let now = (self.now)();
+        let tenant = Scheduling::of(&claimed.event.headers).tenant;
+        let wait: Wait = match wait {
+            // Without a tenant, only the event's key waits.
+            Wait::RateLimited { delay, of_tenant } if of_tenant && tenant.is_none() => {
+                Wait::Postponed(delay.min(MAX_RATE_LIMIT))
+            }
+            wait => wait,
+        };
         let (verdict, delay, trouble) = match wait {
             Wait::Postponed(delay) => {
                 let delay = delay.max(MIN_WAIT);
@@ -177,12 +185,9 @@ impl Judge<'_> {
             }
             Wait::RateLimited { delay, of_tenant } => {
                 let delay = delay.clamp(MIN_WAIT, MAX_RATE_LIMIT);
-                let tenant = Scheduling::of(&claimed.event.headers)
-                    .tenant
-                    .filter(|_| of_tenant);
                 let limit = RateLimit::new(
                     self.spec.id.clone(),
-                    &tenant.unwrap_or_default(),
+                    &tenant.filter(|_| of_tenant).unwrap_or_default(),
                     now.after(delay),
                 );
                 (

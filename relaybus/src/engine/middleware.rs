@@ -5,6 +5,7 @@
 
 use std::any::Any;
 use std::fmt;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::{Arc, Mutex};
 use std::task::{Context, Poll};
 
@@ -32,11 +33,25 @@ pub struct HandlerCall {
     spec: Arc<HandlerSpec>,
     states: Arc<States>,
     transaction: TransactionSlot,
+    is_undecodable: Arc<AtomicBool>,
 }
 
-/// The transaction travels with the call and comes back for the commit. It is taken while
-/// the handler runs.
-pub(crate) type TransactionSlot = Arc<Mutex<Option<AnyTransaction>>>;
+/// The transaction travels with the call and comes back for the commit. It is taken while the handler runs. The flag is
+/// set if the handler was dropped halfway, so that the transaction must not commit.
+pub(crate) type TransactionSlot = Arc<Mutex<(Option<AnyTransaction>, bool)>>;
+
+/// Returns the transaction to its slot however the handler ends, so that the bus can check whether it has committed.
+struct Lent<'a> {
+    slot: &'a TransactionSlot,
+    transaction: Option<AnyTransaction>,
+    has_returned: bool,
+}
+
+impl Drop for Lent<'_> {
+    fn drop(&mut self) {
+        *lock(self.slot) = (self.transaction.take(), !self.has_returned);
+    }
+}
 
 impl HandlerCall {
     pub(crate) fn new(
@@ -46,6 +61,7 @@ impl HandlerCall {
         spec: Arc<HandlerSpec>,
         states: Arc<States>,
         transaction: TransactionSlot,
+        is_undecodable: Arc<AtomicBool>,
     ) -> Self {
         Self {
             event,
@@ -54,6 +70,7 @@ impl HandlerCall {
             spec,
             states,
             transaction,
+            is_undecodable,
         }
     }
 
@@ -67,17 +84,22 @@ impl HandlerCall {
     async fn run(self) -> Result<()> {
         // Decoding first: a layer that makes do without the handler's success still has
         // its transaction.
-        let mut slot = guarded_sync(|| self.spec.decode(&self.event, self.events().skip(1)))?;
-        let mut transaction = lock(&self.transaction).take();
+        let mut slot = guarded_sync(|| self.spec.decode(&self.event, self.events().skip(1)))
+            .inspect_err(|_| self.is_undecodable.store(true, Relaxed))?;
+        let mut lent = Lent {
+            slot: &self.transaction,
+            transaction: lock(&self.transaction).0.take(),
+            has_returned: false,
+        };
         let result = call(
             &self.spec,
             slot.as_mut(),
             &self.context,
             &self.states,
-            transaction.as_mut(),
+            lent.transaction.as_mut(),
         )
         .await;
-        *lock(&self.transaction) = transaction;
+        lent.has_returned = true;
         result
     }
 }

@@ -20,9 +20,8 @@ pub(crate) struct StoreAnswers {
     heard: AtomicU64,
     is_silent: AtomicBool,
     silenced: Notify,
-    /// Whether the last dispatch cycle failed, and whether retrying is unlikely to help.
+    /// Whether the last dispatch cycle failed.
     has_dispatch_failed: AtomicBool,
-    is_rejected: AtomicBool,
     dispatch_error: std::sync::Mutex<String>,
     /// Held while deliveries are counted, which may take long: once at a time.
     pub(crate) counting: Arc<Mutex<()>>,
@@ -46,13 +45,10 @@ impl StoreAnswers {
     pub(crate) fn dispatch_failed(&self, error: &Error) {
         *lock(&self.dispatch_error) = ErrorInfo::of(error).message;
         self.has_dispatch_failed.store(true, Ordering::Release);
-        self.is_rejected
-            .store(is_rejection(error), Ordering::Relaxed);
     }
 
     pub(crate) fn dispatch_succeeded(&self) {
         self.has_dispatch_failed.store(false, Ordering::Relaxed);
-        self.is_rejected.store(false, Ordering::Relaxed);
     }
 
     /// The error of the last dispatch cycle, if it failed.
@@ -61,9 +57,9 @@ impl StoreAnswers {
         has_failed.then(|| lock(&self.dispatch_error).clone())
     }
 
-    /// Whether the store rejects the dispatcher's statements. It may still answer probes.
+    /// Whether the last dispatch cycle failed. A store that rejects writes still answers probes.
     pub(crate) fn rejects_dispatch(&self) -> bool {
-        self.is_rejected.load(Ordering::Relaxed)
+        self.has_dispatch_failed.load(Ordering::Relaxed)
     }
 
     /// Waits until the last that was heard of the store is a failure.
@@ -86,15 +82,4 @@ impl StoreAnswers {
     pub(crate) fn heard_since(&self, then: Duration) -> bool {
         !self.is_silent() && u128::from(self.heard.load(Ordering::Relaxed)) > then.as_micros()
     }
-}
-
-/// Whether the store will probably return this error until an operator removes its cause.
-pub(super) fn is_rejection(error: &Error) -> bool {
-    matches!(
-        error,
-        Error::Store {
-            retryable: false,
-            ..
-        } | Error::Configuration { .. }
-    )
 }

@@ -13,7 +13,6 @@ use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use tokio::sync::Notify;
 
 use super::repeated_warning::RepeatedWarning;
-use super::store_answers::is_rejection;
 use crate::error::{Error, ErrorInfo};
 use crate::panics::lock;
 
@@ -57,4 +56,15 @@ impl TransactionHealth {
     pub(crate) fn is_rejected(&self) -> bool {
         self.has_failed() && lock(&self.error).1
     }
+}
+
+/// Whether the store will probably return this error until an operator removes its cause.
+fn is_rejection(error: &Error) -> bool {
+    matches!(
+        error,
+        Error::Store {
+            retryable: false,
+            ..
+        } | Error::Configuration { .. }
+    )
 }

@@ -118,7 +118,7 @@ impl fmt::Display for Error {
                 f,
                 "the {} is rate limited for {delay:?}",
                 if *of_tenant {
-                    "event's tenant"
+                    "event's tenant or key"
                 } else {
                     "handler"
                 }

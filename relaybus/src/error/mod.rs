@@ -340,9 +340,9 @@ impl Error {
     }
 
     /// Like [`Error::rate_limited`], but pauses the handler only for the event's tenant. If the event has no tenant,
-    /// the whole handler is paused.
+    /// only its delivery and the later ones of its ordering key wait, as after [`Error::postponed`].
     ///
-    /// A batch handler's call is split unless all its events have the same tenant.
+    /// A batch handler's call is split unless all its events have the same tenant, or no tenant and the same key.
     ///
     /// An operator cannot end the limit of one tenant alone. After a resume of the handler, these deliveries stay
     /// postponed to the end of the limit, unless you use `relaybus run-now`: those with an ordering key, those of a

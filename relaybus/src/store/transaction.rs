@@ -133,7 +133,7 @@ pub trait StoreTransaction: Send + Sized + 'static {
         None
     }
 
-    /// Not public API. Whether the transaction has ended early in a rollback, after which the store has rejected every write.
+    /// Not public API. Whether an early end can only have been a rollback, after which the store has rejected every write.
     #[doc(hidden)]
     fn __is_rolled_back(&self) -> bool {
         false
@@ -150,7 +150,7 @@ pub trait StoreTransaction: Send + Sized + 'static {
     /// Fails if the transaction is known to have ended, because application code, its database client or the database
     /// committed it or rolled it back.
     ///
-    /// The bus calls this after a handler has failed, and it should not need a round trip. Whatever it
+    /// The bus calls this after every call of a handler that did not succeed, and then rolls back. It may take a round trip. Whatever it
     /// returns, a store must not store an event, complete a delivery or report a commit through a transaction that has
     /// ended. The default returns `Ok`.
     ///
@@ -158,7 +158,7 @@ pub trait StoreTransaction: Send + Sized + 'static {
     /// `RELAYBUS_TRANSACTION_ENDED`, or the store's error.
     ///
     /// # Cancel safety
-    /// Dropping the future must not change the transaction.
+    /// The bus drops the transaction after it has dropped the future.
     fn check_open(&mut self) -> impl Future<Output = Result<()>> + Send {
         async { Ok(()) }
     }
@@ -166,7 +166,7 @@ pub trait StoreTransaction: Send + Sized + 'static {
     /// Checks that the transaction is still open, and keeps the code that uses it next from committing or undoing the writes so
     /// far unnoticed. It may take a round trip.
     ///
-    /// The bus calls this after each event of a shared transaction, and to tell an early end from a broken connection.
+    /// The bus calls this after each event of a shared transaction.
     /// The default calls [`check_open`](Self::check_open), and a
     /// wrapper must forward it.
     ///

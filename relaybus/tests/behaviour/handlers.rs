@@ -552,17 +552,57 @@ async fn a_decoded_payload_that_fails_validation_is_retried() {
             Ok(())
         }
     }
-    let strict = Handler::new("h", |_: Envelope<Strict>, _| async {});
-    let bus = memory().handler(strict).build().unwrap();
-    bus.publish_detached(note("")).await.unwrap();
-    bus.drain().await.unwrap();
-    let records = deliveries(&bus).await;
-    assert_eq!(
-        (records[0].status, records[0].attempts),
-        (DeliveryStatus::Pending, 0)
-    );
-    assert_eq!(
-        last_error(&records[0]).message,
-        "the payload of `note.v1` is not valid: its validation refused it: the text is empty"
-    );
+    for builder in [
+        memory(),
+        memory().layer(tower::layer::util::Identity::new()),
+    ] {
+        let strict = Handler::new("h", |_: Envelope<Strict>, _| async {});
+        let bus = builder.handler(strict).build().unwrap();
+        bus.publish_detached(note("")).await.unwrap();
+        bus.drain().await.unwrap();
+        let records = deliveries(&bus).await;
+        assert_eq!(
+            (records[0].status, records[0].attempts),
+            (DeliveryStatus::Pending, 0)
+        );
+        assert_eq!(
+            last_error(&records[0]).message,
+            "the payload of `note.v1` is not valid: its validation refused it: the text is empty"
+        );
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_invalid_event_that_a_handler_publishes_does_not_make_its_own_payload_undecodable() {
+    #[derive(relaybus::Event, serde::Serialize, serde::Deserialize)]
+    #[event("step.v1", validate = near)]
+    struct Step(u32);
+    fn near(step: &Step) -> Result<(), &'static str> {
+        (step.0 < 2).ok_or("too far")
+    }
+    #[relaybus::consumer(Step, id = "steps", retry(attempts = 1))]
+    async fn steps(
+        step: &Step,
+        bus: relaybus::State<relaybus::RelayBus<relaybus::MemoryStore>>,
+        calls: relaybus::State<Seen<u32>>,
+    ) -> relaybus::Result {
+        calls.push(step.0);
+        bus.publish_detached(Step(step.0 + 1)).await.map(drop)
+    }
+    for is_layered in [false, true] {
+        let calls = Seen::<u32>::default();
+        let mut builder = memory().handlers(relaybus::handlers![steps]);
+        if is_layered {
+            builder = builder.layer(tower::layer::util::Identity::new());
+        }
+        let bus = builder.provide(calls.clone()).build().unwrap();
+        bus.start().await.unwrap();
+        bus.publish_detached(Step(1)).await.unwrap();
+        pass(secs(60)).await;
+        assert_eq!(
+            (calls.count(), deliveries(&bus).await[0].status),
+            (1, DeliveryStatus::Dead)
+        );
+        bus.stop().await.unwrap();
+    }
 }

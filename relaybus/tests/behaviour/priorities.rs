@@ -122,9 +122,8 @@ async fn a_rate_limit_pauses_the_handler_locally_if_the_store_lacks_scheduling_s
     let send = Handler::new("send", move |_: Envelope<Note>, context: HandlerContext| {
         keep.push(context.attempt());
         let is_first: bool = keep.count() == 1;
-        // The bus finds the rate limit in the error's source chain. The event has no tenant, so the whole
-        // handler pauses.
-        let refused: BoxError = Refused(Error::tenant_rate_limited(secs(60))).into();
+        // The bus finds the rate limit in the error's source chain.
+        let refused: BoxError = Refused(Error::rate_limited(secs(60))).into();
         async move { if is_first { Err(refused) } else { Ok(()) } }
     });
     let bus = builder(without_scheduling())
@@ -141,4 +140,52 @@ async fn a_rate_limit_pauses_the_handler_locally_if_the_store_lacks_scheduling_s
     pass(secs(5)).await;
     assert_eq!(seen.all(), [1, 1, 1], "the limit used no attempt");
     bus.stop().await.unwrap();
+}
+
+#[relaybus::consumer(Placed, id = "batch", batch = 20, concurrency = 1)]
+async fn call_sellers(events: &[Placed], served: relaybus::State<Seen<u32>>) -> relaybus::Result {
+    if events.iter().any(|event| event.order_id == "busy") {
+        return Err(Error::tenant_rate_limited(secs(3_600)));
+    }
+    for event in events {
+        served.push(event.number);
+    }
+    Ok(())
+}
+
+#[relaybus::consumer(Placed, id = "single", concurrency = 1)]
+async fn call_seller(event: &Placed, served: relaybus::State<Seen<u32>>) -> relaybus::Result {
+    if event.number == 0 {
+        return Err(Error::tenant_rate_limited(secs(3_600)));
+    }
+    served.push(event.number);
+    Ok(())
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_tenants_rate_limit_holds_only_the_key_of_an_event_without_a_tenant() {
+    for handlers in [
+        relaybus::handlers![call_seller],
+        relaybus::handlers![call_sellers],
+    ] {
+        let served = Seen::<u32>::default();
+        let bus = memory()
+            .handlers(handlers)
+            .provide(served.clone())
+            .build()
+            .unwrap();
+        let others = (1..=10).map(|number| placed(&number.to_string(), number));
+        let events: EventBatch = [placed("busy", 0), placed("busy", 99)]
+            .into_iter()
+            .chain(others)
+            .collect();
+        bus.publish_all_detached(events).await.unwrap();
+        bus.start().await.unwrap();
+        pass(secs(60)).await;
+        let mut numbers: Vec<u32> = served.all();
+        numbers.sort_unstable();
+        assert_eq!(numbers, Vec::from_iter(1..=10));
+        assert!(deliveries(&bus).await.iter().all(|one| one.attempts == 0));
+        bus.stop().await.unwrap();
+    }
 }

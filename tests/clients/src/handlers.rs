@@ -57,6 +57,10 @@ pub enum Act {
     CancelInNested(usize),
     /// The handler runs `COMMIT` in every call, and ignores an error.
     AlwaysCommit,
+    /// The handler runs `COMMIT`, and then gets a serialization failure.
+    CommitAndConflict,
+    /// The handler runs `COMMIT`, and then postpones its delivery.
+    CommitAndPostpone,
     /// The handler runs `ROLLBACK` in every call.
     AlwaysRollBack,
     /// In every call, the handler raises the isolation level before it inserts its row.
@@ -190,6 +194,11 @@ pub async fn run<C: Client>(
             .await
             .map_err(anyhow::Error::from_boxed)?,
         Act::WaitForLock => C::execute(tx, "SELECT pg_advisory_xact_lock(7)").await?,
+        Act::CommitAndConflict => C::execute(tx, &format!("COMMIT; {}", raise("40001"))).await?,
+        Act::CommitAndPostpone => {
+            C::execute(tx, "COMMIT").await?;
+            return Err(relaybus::Error::postponed(std::time::Duration::ZERO).into());
+        }
         Act::Deadlock => C::execute(tx, &raise("40P01")).await?,
         Act::SwallowError => drop(C::execute(tx, "SELECT 1/0").await),
         Act::RollBack => C::execute(tx, "ROLLBACK").await?,

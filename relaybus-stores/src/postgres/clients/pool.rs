@@ -29,11 +29,6 @@ pub trait PgClientPool: Clone + Send + Sync + 'static {
     /// An open transaction that owns its connection. Dropping it must roll it back or close the connection.
     type Transaction: BorrowMut<Self::Handle> + Send + 'static;
 
-    /// Whether the client can roll back a transaction on its own, without revealing that through
-    /// [`PgClient::knows_transaction_is_open`]. If so, the store asks the server whether the transaction is still open
-    /// after a handler has failed. Defaults to `false`.
-    const ENDS_UNNOTICED: bool = false;
-
     /// Whether the client can roll back to the savepoint of an earlier nested transaction, as sqlx does after a
     /// cancelled nested commit. That could undo the writes of another event in the same transaction. If this is `true`,
     /// the store therefore checks that a transaction which several events share has no savepoint left. If it has one,

@@ -97,9 +97,6 @@ fn not_postgres() -> PgClientError {
 impl PgClientPool for DatabaseConnection {
     type Handle = DatabaseTransaction;
     type Transaction = DatabaseTransaction;
-    /// A cancelled or failed nested `begin` makes sqlx roll back the whole transaction, and SeaORM hides the sqlx
-    /// connection that would show this.
-    const ENDS_UNNOTICED: bool = true;
 
     fn max_connections(&self) -> u32 {
         // `get_postgres_connection_pool` panics if the connection is not a PostgreSQL one. `begin_transaction` reports

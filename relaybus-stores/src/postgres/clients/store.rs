@@ -22,7 +22,7 @@ use crate::postgres::connection::handle::{PgClient, RunError};
 use crate::postgres::dispatch::settle::complete::complete_and_commit;
 use crate::postgres::encoding::decode::each_row;
 use crate::postgres::error::sqlstate_of_cause;
-use crate::postgres::schema::search_path::CURRENT_SCHEMA;
+use crate::postgres::schema::search_path::RESOLVED_TABLES;
 use crate::postgres::transaction::commit::{Commits, may_complete};
 use crate::postgres::transaction::shares::PoolQuotas;
 use crate::postgres::{PgColumn, PgHandle, PgValue, PostgreSql, PostgresStore};
@@ -122,7 +122,7 @@ impl<P: PgClientPool> Client<P> {
             Ok((
                 identity,
                 connection
-                    .query_unprepared(CURRENT_SCHEMA, &[], columns)
+                    .query_unprepared(RESOLVED_TABLES, &[], columns)
                     .await?,
             ))
         };
@@ -134,16 +134,12 @@ impl<P: PgClientPool> Client<P> {
             both.map_err(|error| RunError::Foreign(error).into_error(CHECKING))?;
         theirs.commit().await?;
         if result.rows == ours {
-            let current = match schema.rows.first().map(Vec::as_slice) {
-                Some([PgValue::Text(current)]) => current.as_deref(),
+            let resolved = Vec::from_iter(schema.rows.iter().map(|row| match &row[..] {
+                [PgValue::Text(text)] => text.as_deref().map(str::to_owned),
                 _ => None,
-            };
-            return self
-                .store
-                .db
-                .schema
-                .compare_schema("client_search_path", current)
-                .await;
+            }));
+            let schema = &self.store.db.schema;
+            return schema.compare_tables("client_search_path", &resolved).await;
         }
         Err(relaybus::Error::configuration(format!(
             "the pool that was passed to `transactions_on` does not lead to the store's {}: connect both to the same database",

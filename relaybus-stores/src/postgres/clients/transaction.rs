@@ -23,11 +23,11 @@ use relaybus::{Error, Result};
 use super::pool::{BEGIN_TIMEOUT, PgClientPool, unanswered};
 use crate::lent::Registered;
 use crate::postgres::background::{run_to_completion, timeout};
-use crate::postgres::connection::handle::{Kind, PgClient, PgHandle, PostgreSql, RunError};
+use crate::postgres::connection::handle::{Kind, PgHandle, PostgreSql, RunError};
 use crate::postgres::connection::silence::Origin;
 use crate::postgres::error::ends_connection;
 use crate::postgres::transaction::commit::{
-    CHECK_MARKER, Chain, CommitOutcome, CommitState, Commits, check, commit_after, protect_writes,
+    Chain, CommitOutcome, CommitState, Commits, check_open, commit_after, protect_writes,
 };
 use crate::postgres::transaction::shares::PoolPermit;
 use crate::postgres::transaction::{Transactions, isolation_text, runtime_ended, settings_text};
@@ -37,9 +37,6 @@ use crate::precompile::outlined;
 /// your queries in it. Dropping it rolls it back.
 pub struct ClientTransaction<P: PgClientPool> {
     open: Registered<P::Transaction>,
-    /// Whether `knows_transaction_is_open` returned `true` right after `BEGIN`. If so, a later `false` means that the
-    /// transaction has ended, rather than that the client cannot tell.
-    is_tracked: bool,
     state: CommitState,
 }
 
@@ -66,10 +63,9 @@ impl<P: PgClientPool> ClientTransaction<P> {
             .await
             .unwrap_or_else(|| Some(Err(unanswered())));
         let begun = begun.ok_or_else(runtime_ended)?;
-        let mut open: P::Transaction =
+        let open: P::Transaction =
             begun.map_err(|error| RunError::Foreign(error).into_error("open a transaction"))?;
         Ok(Self {
-            is_tracked: BorrowMut::<P::Handle>::borrow_mut(&mut open).knows_transaction_is_open(),
             open: Registered::new(open, Borrow::<P::Handle>::borrow),
             state: CommitState::new(transactions, options, chain, false, share, origin),
         })
@@ -200,13 +196,7 @@ impl<P: PgClientPool> StoreTransaction for ClientTransaction<P> {
     }
 
     async fn check_open(&mut self) -> Result<()> {
-        if self.is_tracked && !self.connection().knows_transaction_is_open() {
-            return Err(Error::transaction_ended(None));
-        }
-        if !P::ENDS_UNNOTICED {
-            return Ok(());
-        }
-        check(self, CHECK_MARKER).await
+        outlined!(check_open(self)).await
     }
 
     async fn protect_writes(&mut self) -> Result<()> {

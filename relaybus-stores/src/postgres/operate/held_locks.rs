@@ -1,7 +1,7 @@
 //! Reports the transactions whose locks other database connections have been waiting for. Such a transaction's query
 //! text is never read, because it can contain the application's data.
 //!
-//! A read-only database is reported here too, because it stops the workers as a lock on the store's tables does.
+//! A database that rejects writes is reported here too, because it stops the workers as a lock on the store's tables does.
 
 use relaybus::admin::words::{counted, printable, rough_span};
 use relaybus::store::operate::{Count, DatabaseProblem, Waiters};
@@ -41,6 +41,10 @@ pub(super) async fn list(
 
 async fn write_freeze(store: &Operator, now: Timestamp) -> Result<Option<DatabaseProblem>> {
     const CHECKING: &str = "check whether the database is read-only";
+    let query = AdminQuery::new(CHECKING, &store.db.sql.wraparound, Binds::default());
+    if let Some(problem) = query.fetch(&store.db.connections, wraparound).await?.pop() {
+        return Ok(Some(problem));
+    }
     let query = AdminQuery::new(CHECKING, &store.db.sql.write_freeze, Binds::default());
     let Some(problem) = query.fetch(&store.db.connections, read_only).await?.pop() else {
         return Ok(None);
@@ -50,6 +54,16 @@ async fn write_freeze(store: &Operator, now: Timestamp) -> Result<Option<Databas
     let query = AdminQuery::new(CHECKING, &store.db.sql.renewed_session, binds);
     let renewed = query.fetch(&store.db.connections, |_| Ok(())).await?;
     Ok(renewed.is_empty().then_some(problem))
+}
+
+fn wraparound(row: &PgRow) -> sqlx::Result<DatabaseProblem> {
+    let detail = format!(
+        "Workers and publishers cannot continue, and workers can appear to be gone. End old transactions, including prepared ones, \
+         drop unused replication slots, and then run `VACUUM` in the database {}.",
+        printable(row.try_get(0)?)
+    );
+    let headline = "The server rejects writes to avoid a transaction id wraparound";
+    Ok(DatabaseProblem::new(headline, detail))
 }
 
 fn read_only(row: &PgRow) -> sqlx::Result<DatabaseProblem> {

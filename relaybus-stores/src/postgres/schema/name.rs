@@ -1,8 +1,8 @@
 //! Keeps a store from using the tables of another schema.
 //!
 //! The bodies of the SQL functions contain the schema's name. After the schema is renamed or copied, they would use
-//! missing tables or those of the original. `setup` replaces such functions, and until then the store does not call
-//! them. `setup` also adds the functions that tables of release 0.6.0 and earlier lack.
+//! missing tables or those of the original. `setup` replaces such functions. Until then, the store does not call
+//! them, and no bus starts. `setup` also adds the functions that tables of release 0.6.0 and earlier lack.
 
 use std::sync::atomic::Ordering;
 
@@ -35,8 +35,9 @@ struct Functions {
 impl Schema {
     /// Decides whether the store may call its SQL function that completes deliveries. The bodies of the store's
     /// functions contain the schema's name, so after the schema is renamed or copied they use the wrong tables, and
-    /// must not be called. With `repairs`, this first replaces such functions and adds missing ones.
-    pub(crate) async fn detect_functions(&self, repairs: bool) -> Result<()> {
+    /// must not be called. With `repairs`, this first replaces such functions and adds missing ones. Returns
+    /// whether any remain.
+    pub(crate) async fn detect_functions(&self, repairs: bool) -> Result<bool> {
         let mut found = self.functions().await?;
         if repairs && (found.are_outdated || found.can_add) {
             let texts: &[&str] = match found.are_outdated {
@@ -53,19 +54,20 @@ impl Schema {
             }
             found = self.functions().await?;
         }
-        if found.are_outdated {
-            tracing::warn!(
-                schema = self.names.schema,
-                "the store's SQL functions use the tables of another schema, because this schema was renamed or copied, so `{}` fails or \
-                 publishes there: run `relaybus setup` as the owner of the functions",
-                Escaped(&self.names.table("publish"))
-            );
-        }
         self.has_timeline_functions
             .store(found.may_compare_timelines, Ordering::Relaxed);
         self.has_complete_function
             .store(found.may_complete && !found.are_outdated, Ordering::Relaxed);
-        Ok(())
+        Ok(found.are_outdated)
+    }
+
+    pub(super) fn outdated_functions(&self) -> Error {
+        Error::configuration(format!(
+            "the store's SQL functions use the tables of another schema, because `{}` was renamed or copied, so `{}` would fail or \
+             publish there: run `relaybus setup` as the owner of the functions",
+            self.names.schema,
+            self.names.table("publish")
+        ))
     }
 
     /// Warns once if this worker lacks the functions with which a transactional handler completes fastest.

@@ -2,6 +2,10 @@
 //!
 //! Logical replication copies rows but not the values of sequences. On the copy, a new event would get a lower sequence
 //! number than the waiting events of its key, and would run before them.
+//!
+//! Only a scan of all events finds every lag. `meta` records where the last scan ran, and a copy inherits that row, so
+//! **the first start on another server or copy scans.** A subscriber records nothing, because more rows will arrive. Nor does
+//! a role that cannot write `meta`, which therefore scans until another role has started.
 
 use relaybus::{Error, Result};
 use sqlx::Row;
@@ -15,12 +19,21 @@ const CHECKING: &str = "compare the sequences with the stored rows";
 
 impl Schema {
     /// Advances each sequence that is behind the stored rows. If the role lacks the privilege, the error contains the
-    /// `setval` statement for an operator to run. On a read-only connection, nothing is checked. Only a complete setup
+    /// `setval` statement for an operator to run. On a read-only connection, nothing is checked. A complete setup
     /// always scans the events.
     pub(crate) async fn advance_sequences(&self, goal: Goal) -> Result<()> {
-        let statement = match goal {
-            Goal::Usable => &self.sql.lagging_sequences,
-            Goal::Complete => &self.sql.all_lagging_sequences,
+        // A hosted server can hide its identity.
+        let moved = self
+            .connections
+            .fetch_with_retry(CHECKING, &self.sql.unchecked_identity)
+            .await;
+        let identity: Option<i64> = match moved {
+            Err(error) if error.is_retryable() => return Err(error),
+            moved => moved.ok().and_then(|rows| rows.first()?.try_get(0).ok()),
+        };
+        let statement = match (goal, identity) {
+            (Goal::Usable, None) => &self.sql.lagging_sequences,
+            _ => &self.sql.all_lagging_sequences,
         };
         let lagging = match self.connections.fetch_with_retry(CHECKING, statement).await {
             // The check reads the tables, which a role that only publishes may not be allowed to do. Skip the check for
@@ -52,6 +65,15 @@ impl Schema {
                     )));
                 }
             }
+        }
+        if let Some(identity) = identity {
+            let binds = Binds::default().bind("identity", identity);
+            // After a failure, the next start scans again.
+            drop(
+                self.connections
+                    .fetch(CHECKING, &self.sql.record_identity, binds)
+                    .await,
+            );
         }
         Ok(())
     }

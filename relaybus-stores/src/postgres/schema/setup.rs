@@ -48,7 +48,9 @@ impl Schema {
             };
             schema.upgrade(marker, goal).await?;
             schema.advance_sequences(goal).await?;
-            schema.detect_objects(true).await?;
+            if schema.detect_objects(true).await? {
+                return Err(schema.outdated_functions());
+            }
             schema.connections.check_tls().await?;
             schema.check_exposure().await?;
             schema.check_search_path().await
@@ -102,7 +104,9 @@ impl Schema {
                 self.tables()
             )));
         }
-        self.detect_objects(false).await?;
+        if self.detect_objects(false).await? {
+            return Err(self.outdated_functions());
+        }
         self.require_queues()?;
         self.verify_timers().await?;
         self.connections.check_tls().await?;
@@ -123,12 +127,12 @@ impl Schema {
         if self.sql.has_detected() {
             return Ok(());
         }
-        self.detect_objects(false).await
+        self.detect_objects(false).await.map(drop)
     }
 
     /// Finds out whether the schema has the queue columns and the SQL functions, and switches to the statements that
-    /// use them. With `repairs`, it also creates missing functions.
-    async fn detect_objects(&self, repairs: bool) -> Result<()> {
+    /// use them. With `repairs`, it also creates missing functions. Returns whether a function uses another schema's tables.
+    async fn detect_objects(&self, repairs: bool) -> Result<bool> {
         // A role that only publishes may be unable to read the revision in `meta`.
         if !self.has_table("subscriptions_version").await? {
             return Err(Error::configuration(format!(
@@ -137,9 +141,9 @@ impl Schema {
             )));
         }
         self.detect_queues().await?;
-        self.detect_functions(repairs).await?;
+        let are_outdated: bool = self.detect_functions(repairs).await?;
         self.sql.set_detected();
-        Ok(())
+        Ok(are_outdated)
     }
 
     /// Checks whether the schema has the objects for priorities, tenants and rate limits. If so, the store assigns

@@ -340,6 +340,13 @@ SELECT source = 'database', quote_ident(current_database()) FROM pg_settings
 WHERE current_setting('transaction_read_only') = 'on' AND NOT pg_is_in_recovery()
   AND name = 'default_transaction_read_only' AND source IN ('configuration file', 'command line', 'database')
 
+-- name: wraparound
+-- Returns the database with the oldest ids, if the server has stopped assigning new ones. It stops three million ids
+-- before the wraparound, and one million before PostgreSQL 14.
+SELECT quote_ident(datname) FROM pg_database, greatest(age(datfrozenxid), mxid_age(datminmxid)) oldest
+WHERE oldest >= 2147483647 - CASE WHEN current_setting('server_version_num')::int < 140000 THEN 1000000 ELSE 3000000 END
+ORDER BY oldest DESC LIMIT 1
+
 -- name: renewed_session
 -- Returns a row if a worker still renews its lease, which it does after a third of it.
 SELECT 1 FROM {sessions} WHERE lease_expires_at > :now::timestamptz + lease * interval '0.6 ms' LIMIT 1

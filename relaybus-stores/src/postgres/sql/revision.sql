@@ -56,6 +56,17 @@ UNION ALL
 SELECT s::text, 1 FROM to_regclass('{subscriptions_version}') s
 WHERE CASE WHEN has_sequence_privilege(s, 'UPDATE') AND current_setting('transaction_read_only') = 'off' THEN pg_sequence_last_value(s) IS NULL END
 
+-- name: unchecked_identity
+-- Returns a number that identifies this server and this copy of the tables, unless the sequences were checked here.
+SELECT identity FROM (SELECT system_identifier # {numbers_literal}::regclass::oid::bigint AS identity FROM pg_control_system()) i
+WHERE identity IS DISTINCT FROM (SELECT value FROM {meta} WHERE name = 'identity')
+
+-- name: record_identity
+-- On a subscriber, the row would also collide with the publisher's. Without the privileges, `lagging_sequences` checks nothing.
+INSERT INTO {meta} (name, value) SELECT 'identity', :identity::bigint
+WHERE has_sequence_privilege({numbers_literal}, 'USAGE') AND NOT EXISTS (SELECT FROM pg_subscription_rel WHERE srrelid = '{meta}'::regclass)
+ON CONFLICT (name) DO UPDATE SET value = EXCLUDED.value
+
 -- name: advance_sequence
 -- Advances a sequence that is behind the stored rows past `highest`, the highest number in use. The margin of 100000
 -- covers the numbers that publishers allocate meanwhile. Under the advisory lock, a second process sees that the

@@ -21,6 +21,7 @@
 //! | [`NO_SAVEPOINT`] | After the first shared event, and in the commit message | An event that rolled back to an earlier event's savepoint |
 //! | [`FORBID_COMMIT`] | From the first shared event to the commit message | A handler's own `COMMIT` |
 //! | A guarded session (see `pooled_transaction`), or else [`CHECK_MARKER`] after each shared event | Throughout | Later events whose writes would commit by themselves after an early end |
+//! | [`check_open`] | After a call that did not succeed | A handler's own `COMMIT`, which forbids a retry |
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -31,7 +32,7 @@ use relaybus::store::{CommitError, Lease, LeftSavepoint, StoreTransaction, Trans
 use relaybus::{Error, Result};
 
 use super::Transactions;
-use super::pooled_transaction::UNGUARD;
+use super::pooled_transaction::{MAX_TRIES, UNGUARD};
 use super::shares::PoolPermit;
 use crate::postgres::background::{SERVER_TIMEOUT, elapsed_since, instant};
 use crate::postgres::connection::handle::{RunError, TransactionState};
@@ -52,6 +53,14 @@ const LEASE_LOST: &str = "RB002";
 /// that does not exist.
 pub(crate) const CHECK_MARKER: &str = "SELECT CASE WHEN current_setting('relaybus.transaction', true) IS DISTINCT FROM 'open' \
     THEN current_setting('relaybus.transaction_has_ended') END";
+/// Replaces [`CHECK_MARKER`] in an aborted transaction, which has lost its settings and keeps only the access mode with
+/// which it started. If that is read-only just because of the guard, the application has begun this transaction.
+const CHECK_ABORTED: &str = "ROLLBACK AND CHAIN; SELECT CASE WHEN current_setting('transaction_read_only') = 'on' AND NOT pg_is_in_recovery() \
+    AND (SELECT reset_val = 'off' FROM pg_settings WHERE name = 'default_transaction_read_only') THEN current_setting('relaybus.transaction_has_ended') END";
+const USING: &str = "use a transaction";
+const ABORTED: &str = "25P02";
+/// The SQLSTATE with which these checks fail.
+const UNKNOWN_SETTING: &str = "42704";
 /// Detects a handler that has rolled back to an earlier event's savepoint, when several events share a transaction.
 /// `ROLLBACK TO` does not remove the savepoint, so the transaction is then still inside it. PostgreSQL cannot export a
 /// snapshot inside a savepoint, so this statement fails with [`IN_SAVEPOINT`].
@@ -106,7 +115,9 @@ pub(crate) struct CommitState {
     pub(crate) is_guarded: bool,
     /// Whether several events are handled in this transaction, so that the store has run [`FORBID_COMMIT`] to make a
     /// handler's own `COMMIT` fail.
-    is_shared: bool,
+    pub(super) is_shared: bool,
+    /// Whether [`CHECK_ABORTED`] applies. An abort undoes the `READ WRITE` of a chained transaction.
+    keeps_access_mode: bool,
     pub(crate) flags: TransactionState,
     wakeups: Arc<Wakeups>,
     link: Arc<ServerLink>,
@@ -128,6 +139,7 @@ impl CommitState {
             chain,
             is_guarded,
             is_shared: false,
+            keeps_access_mode: is_guarded,
             flags: TransactionState::new(&store.own_locks, options.budget, origin),
             wakeups: Arc::clone(&store.db.wakeups),
             link: Arc::clone(store.db.connections.link()),
@@ -209,21 +221,36 @@ pub(crate) trait Commits: StoreTransaction {
 /// transaction. It checks that the transaction is still open. The first call also keeps the handlers of later events
 /// from committing the writes so far.
 pub(crate) async fn protect_writes<T: Commits>(transaction: &mut T) -> Result<(), Error> {
-    let state = transaction.state();
-    match (state.is_shared, state.is_guarded) {
-        (true, true) => transaction.check_open().await,
-        (true, false) => check(transaction, CHECK_MARKER).await,
-        (false, _) => {
-            let mut statements = vec![CHECK_MARKER];
-            // `FORBID_COMMIT` declares a cursor that makes a handler's own `COMMIT` fail. A rollback to an older
-            // savepoint would remove that cursor, so check first that no savepoint exists.
-            statements.extend(T::REUSES_SAVEPOINTS.then_some(NO_SAVEPOINT));
-            statements.push(FORBID_COMMIT);
-            check(transaction, &statements.join("; ")).await?;
-            transaction.state().is_shared = true;
-            Ok(())
-        }
+    if transaction.state().is_shared {
+        return check(transaction, CHECK_MARKER).await;
     }
+    let mut statements = vec![CHECK_MARKER];
+    // `FORBID_COMMIT` declares a cursor that makes a handler's own `COMMIT` fail. A rollback to an older
+    // savepoint would remove that cursor, so check first that no savepoint exists.
+    statements.extend(T::REUSES_SAVEPOINTS.then_some(NO_SAVEPOINT));
+    statements.push(FORBID_COMMIT);
+    check(transaction, &statements.join("; ")).await?;
+    transaction.state().is_shared = true;
+    Ok(())
+}
+
+/// Implements [`StoreTransaction::check_open`]. It asks the server, because no client notices a `COMMIT` in SQL.
+pub(crate) async fn check_open<T: Commits>(transaction: &mut T) -> Result<(), Error> {
+    let mut checked = run_checks(transaction, CHECK_MARKER).await;
+    for _ in 1..MAX_TRIES {
+        let Err(error) = &checked else { break };
+        checked = match error.code().as_deref() {
+            Some(ABORTED) if transaction.state().keeps_access_mode => {
+                check(transaction, CHECK_ABORTED).await?;
+                break;
+            }
+            None | Some(ABORTED | UNKNOWN_SETTING) => break,
+            Some(_) if error.is_connection_lost() => break,
+            // The error belongs to a statement whose future was dropped.
+            Some(_) => run_checks(transaction, CHECK_MARKER).await,
+        };
+    }
+    checked.map_err(|error| failure(error, USING, transaction.state()))
 }
 
 /// Checks that the transaction is still open, and returns whether it runs on the timeline of `lease`.
@@ -239,15 +266,25 @@ pub(crate) async fn may_complete<T: Commits>(
     }
 }
 
+async fn check<T: Commits>(transaction: &mut T, checks: &str) -> Result<(), Error> {
+    let checked = run_checks(transaction, checks).await;
+    checked.map_err(|error| failure(error, USING, transaction.state()))
+}
+
 /// Runs SQL checks of the transaction in a round trip of their own, and records whether the connection was lost.
-pub(crate) async fn check<T: Commits>(transaction: &mut T, checks: &str) -> Result<(), Error> {
+async fn run_checks<T: Commits>(transaction: &mut T, checks: &str) -> Result<(), RunError> {
     let (watchdog, origin) = transaction.state().watchdog();
     let checked = watchdog.watch(origin, pin!(transaction.run(checks))).await;
-    checked.unwrap_or_else(RunError::silent).map_err(|error| {
-        let state = transaction.state();
-        state.flags.lost |= error.is_connection_lost();
-        failure(error, "use a transaction", state)
-    })
+    let checked = checked.unwrap_or_else(RunError::silent);
+    checked.inspect_err(|error| transaction.state().flags.lost |= error.is_connection_lost())
+}
+
+/// Replaces the `error` of a commit that did not get to check the marker, if the transaction has ended early.
+async fn unless_ended<T: Commits>(transaction: &mut T, error: Error) -> Error {
+    match Box::pin(check_open(transaction)).await {
+        Err(ended @ Error::TransactionEnded { .. }) => ended,
+        _ => error,
+    }
 }
 
 /// Commits in one round trip. The same message first runs the store's `completion` statement, which completes a handler's
@@ -261,7 +298,10 @@ pub(crate) async fn commit_after<T: Commits>(
     let (schema, completion) = completion.unzip();
     let state = transaction.state();
     if state.flags.call_in_progress {
-        return Err(CommitError::RolledBack(unusable()));
+        return Err(CommitError::RolledBack(match completion {
+            Some(_) => unless_ended(&mut transaction, unusable()).await,
+            None => unusable(),
+        }));
     }
     let mut chain = state.chain.take().filter(|_| wants_chain);
     let (begin, unguards) = chain.as_mut().map(Chain::next_begin).unzip();
@@ -289,10 +329,15 @@ pub(crate) async fn commit_after<T: Commits>(
         CommitOutcome::Committed { is_usable } => is_usable,
         CommitOutcome::Failed { error, is_in_doubt } => {
             let what = completion.map_or("commit a transaction", |_| COMPLETING);
-            let error = match schema.filter(|schema| schema.is_function_rejected(&error)) {
+            let is_unchecked: bool =
+                completion.is_some() && error.code().as_deref() == Some(ABORTED);
+            let mut error = match schema.filter(|schema| schema.is_function_rejected(&error)) {
                 Some(schema) => schema.stop_calling_functions(error),
                 None => failure(error, what, state),
             };
+            if is_unchecked {
+                error = unless_ended(&mut transaction, error).await;
+            }
             // The failed transaction may still lock the deliveries that it tried to complete. Roll back now, because
             // the caller may inspect or update those deliveries next.
             drop(transaction.rollback().await);
@@ -305,6 +350,7 @@ pub(crate) async fn commit_after<T: Commits>(
     state.wakeups.committed(&state.flags.published);
     if chain.is_some() && is_usable {
         (state.chain, state.flags, state.is_shared) = (chain, state.flags.next(sent_at), false);
+        state.keeps_access_mode = unguards == Some(true);
         return Ok(Some(transaction));
     }
     state.end.committed();

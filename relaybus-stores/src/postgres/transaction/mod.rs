@@ -48,7 +48,7 @@ use sqlx::{AssertSqlSafe, Connection};
 
 pub(crate) use self::commit::unusable;
 use self::commit::{
-    CHECK_MARKER, Chain, CommitOutcome, CommitState, Commits, check, commit_after, protect_writes,
+    Chain, CommitOutcome, CommitState, Commits, check_open, commit_after, protect_writes,
 };
 use self::pooled_transaction::{GUARD, PooledTransaction};
 use self::reuse::ReusableConnections;
@@ -333,7 +333,7 @@ impl StoreTransaction for PgTransaction {
         // If sqlx has ended the transaction early, a guarded connection has rejected any later write with a confusing
         // "read-only" error, so log the real cause. Skip the warning for a handler's transaction, because the bus
         // itself reports when such a transaction ends early. The application's transactions have no pool permit (`share`).
-        if self.state.share.is_none() && self.__is_rolled_back() {
+        if self.state.share.is_none() && self.state.is_guarded && !self.is_in_transaction() {
             tracing::warn!(
                 "sqlx ended a transaction of the bus because a nested transaction was cancelled or failed, so any later write was rejected as read-only: return an error in that case"
             );
@@ -360,9 +360,9 @@ impl StoreTransaction for PgTransaction {
         self.state.until_lost()
     }
 
-    /// sqlx knows only of an end that it has caused itself, and not of the application's `COMMIT`.
+    /// Only a shared transaction forbids a `COMMIT`. In any other, even sqlx can send one after a cancelled `begin`.
     fn __is_rolled_back(&self) -> bool {
-        self.state.is_guarded && !self.is_in_transaction()
+        self.state.is_guarded && self.state.is_shared
     }
 
     fn is_lost(&self) -> bool {
@@ -370,18 +370,14 @@ impl StoreTransaction for PgTransaction {
     }
 
     async fn check_open(&mut self) -> Result<()> {
-        if self.is_in_transaction() {
-            return Ok(());
-        }
-        // Either the transaction has ended or the connection is lost, and sqlx reports both in the same way. Send a
-        // query to find out whether the connection is lost.
-        match check(self, CHECK_MARKER).await {
-            Err(error) if self.is_lost() => Err(error),
-            _ => Err(Error::transaction_ended(None)),
-        }
+        outlined!(check_open(self)).await
     }
 
     async fn protect_writes(&mut self) -> Result<()> {
+        // After an end that sqlx has missed, the guard rejects the next write.
+        if self.__is_rolled_back() && self.is_in_transaction() {
+            return Ok(());
+        }
         protect_writes(self).await
     }
 

@@ -34,9 +34,9 @@ use crate::postgres::error::is_connection_lost;
 /// transaction, so the new setting does not make it read-only.
 pub(super) const GUARD: &str = "SET default_transaction_read_only = on; COMMIT AND CHAIN";
 pub(super) const UNGUARD: &str = "RESET default_transaction_read_only";
-/// The maximum number of tries for a rollback. sqlx first reports the pending errors of statements whose futures were
+/// The maximum number of tries for a rollback or a check. sqlx first reports the pending errors of statements whose futures were
 /// dropped, one per call.
-const MAX_ROLLBACK_TRIES: usize = 8;
+pub(super) const MAX_TRIES: usize = 8;
 
 /// A pool connection with an open transaction.
 #[derive(Debug)]
@@ -119,7 +119,7 @@ async fn roll_back(connection: &mut PgConnection, is_guarded: bool) -> sqlx::Res
     loop {
         let sent = sqlx::raw_sql(AssertSqlSafe(statements.join("; ")));
         match sent.execute(&mut *connection).await {
-            Err(sqlx::Error::Database(_)) if tries < MAX_ROLLBACK_TRIES => tries += 1,
+            Err(sqlx::Error::Database(_)) if tries < MAX_TRIES => tries += 1,
             result => return result.map(drop),
         }
     }

@@ -11,6 +11,7 @@ use crate::lab::{Lab, task};
 
 const HANDLED: &str = "atomic=1 dead=0 rows=1 events=1";
 const DEAD: &str = "atomic=0 dead=1 rows=0 events=1";
+const COMMITTED: &str = "atomic=0 dead=1 rows=1 events=1";
 /// Counts the rows that were written after a later row of their key. The key is the number modulo 4.
 pub(crate) const OUT_OF_ORDER: &str = "SELECT count(*) FROM effects a JOIN effects b \
     ON a.number % 4 = b.number % 4 AND a.number < b.number AND a.position > b.position";
@@ -49,6 +50,8 @@ pub(crate) async fn single_events<C: Client>(lab: &Lab<C>) {
         (Act::Panic, 1, DEAD),
         (Act::SwallowError, 1, DEAD),
         (Act::RollBack, 1, DEAD),
+        (Act::CommitAndConflict, 1, COMMITTED),
+        (Act::CommitAndPostpone, 1, COMMITTED),
         // The handler has only one attempt, so success shows that these failures do not count toward the limit.
         (Act::Conflict, 2, HANDLED),
         (Act::Deadlock, 2, HANDLED),
