@@ -85,15 +85,16 @@
 //! Without `.schema(..)`, two checks keep deployments that differ only in their `search_path` from sharing the tables in
 //! `public`:
 //!
-//! - `setup` creates no tables if the path's first existing schema is not `public`.
-//! - The first bus that starts records that schema, and `start` fails on a bus with another one.
+//! - `setup` creates no tables if the path's first existing schema is not `public`, or if the path finds the store's tables elsewhere.
+//! - Each bus records that schema. `start` fails if an earlier bus's schema has a table, and this bus's path finds another table
+//!   of that name. The check cannot see tables that you create after `start`.
 //!
 //! The errors name both fixes: `.schema("yours")` for separate tables, or `.schema("public")` to share them. The CLI makes
 //! neither check.
 //!
 //! After you rename or copy a schema, run `setup` as the owner of the store's SQL functions, which contain the schema's name.
-//! `start` does this too, if its role owns them and `setup_store` is enabled. Until then, `start` logs a warning, and
-//! `relaybus_publish` fails after a rename, or publishes into the original schema after a copy. Handlers are not affected.
+//! `start` does this too, if its role owns them and `setup_store` is enabled. Until then, `start` fails, and
+//! `relaybus_publish` fails after a rename, or publishes into the original schema after a copy.
 //!
 //! With `scheduling(true)`, `setup` adds the columns `queue` and `tenant` and an index to `relaybus_deliveries`, and the table
 //! `relaybus_rate_limits`, which gets the grants of `relaybus_pauses`. With `setup_store(false)`, `start` fails if
@@ -195,8 +196,9 @@
 //!
 //! # Copies of the database
 //!
-//! After a move by logical replication, `relaybus setup` advances the sequences. `start` makes only a cheaper check, which can
-//! miss a lagging sequence if no delivery is waiting. `start` fails with the statement to run if its role may not advance a
+//! After a move by logical replication, `relaybus setup` advances the sequences. So does the first `start` on the new server,
+//! if its role may call `pg_control_system`. Both read all events.
+//! `start` fails with the statement to run if its role may not advance a
 //! sequence. A process that keeps running while its connections move to the new server checks nothing, and neither does
 //! `relaybus_publish`. Run `relaybus setup` before they can publish there.
 //!

@@ -218,7 +218,7 @@ impl<S: EventStore> RelayBus<S> {
     /// of load balancing on failure.
     ///
     /// Returns true if the bus is running, its dispatcher is not down after a panic, every transport can publish and
-    /// receive, and the latest call to the store succeeded. The check returns immediately and does no I/O. The result
+    /// receive, and the latest call to the store and the latest dispatch cycle succeeded. The check returns immediately and does no I/O. The result
     /// is still up to date, because the dispatcher calls the store at least once per poll interval. An idle bus also
     /// probes a remote database once per second.
     ///

@@ -150,8 +150,8 @@ pub trait StoreTransaction: Send + Sized + 'static {
     /// Fails if the transaction is known to have ended, because application code, its database client or the database
     /// committed it or rolled it back.
     ///
-    /// The bus calls this after every call of a handler that did not succeed, and then rolls back. It may take a round trip. Whatever it
-    /// returns, a store must not store an event, complete a delivery or report a commit through a transaction that has
+    /// The bus calls this after every call of a handler that did not succeed, and then rolls back. It may take a round trip.
+    /// Whatever it returns, a store must not store an event, complete a delivery or report a commit through a transaction that has
     /// ended. The default returns `Ok`.
     ///
     /// # Errors

@@ -59,7 +59,7 @@ WHERE CASE WHEN has_sequence_privilege(s, 'UPDATE') AND current_setting('transac
 -- name: unchecked_identity
 -- Returns a number that identifies this server and this copy of the tables, unless the sequences were checked here.
 SELECT identity FROM (SELECT system_identifier # {numbers_literal}::regclass::oid::bigint AS identity FROM pg_control_system()) i
-WHERE identity IS DISTINCT FROM (SELECT value FROM {meta} WHERE name = 'identity')
+WHERE identity IS DISTINCT FROM (SELECT value FROM {meta} WHERE name = 'identity') AND current_setting('transaction_read_only') = 'off'
 
 -- name: record_identity
 -- On a subscriber, the row would also collide with the publisher's. Without the privileges, `lagging_sequences` checks nothing.
