@@ -187,7 +187,9 @@ const PARTS: &[Part] = &[
         tests: &[
             ("exchange", "rabbitmq_each_event_"),
             ("rabbitmq", "cluster::"),
+            ("rabbitmq", "patched::"),
             ("kafka", "cluster::"),
+            ("kafka", "distance::"),
             ("kafka", "an_unresponsive_broker_"),
             ("kafka", "damaged_logs::"),
         ],

@@ -250,6 +250,7 @@ async fn a_catalog_can_rename_an_event_type_on_the_broker() {
     );
 
     // A message received under the catalog's wire name is decoded as `OrderPlaced`.
+    let transport = InMemoryTransport::new("kafka");
     let seen = Recorder::<OrderPlaced>::new();
     let receiving = RelayBus::builder(MemoryStore::new())
         .source("other")

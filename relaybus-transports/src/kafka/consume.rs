@@ -39,6 +39,7 @@ use super::close::{Client, on_a_thread};
 use super::connection::{Connection, Way};
 use super::dead_letters::DeadLetters;
 use super::error::{INVALID_MESSAGE, check_topic, closed, join_timeout, unusable};
+use super::fetch_size::with_fetch_size;
 use super::lost_cluster::until_lost;
 use super::message::message_of;
 use super::offsets;
@@ -82,7 +83,7 @@ pub(super) async fn subscribe(
     let subscription = Subscription {
         dead_letters: DeadLetters::new(&connection.options.on_invalid, topics)?,
         connection: connection.clone(),
-        config: config.clone(),
+        config: with_fetch_size(connection, config, topics).await,
         topics: topics.to_vec(),
         inbox,
         status: watch::Sender::default(),

@@ -9,6 +9,7 @@ use relaybus::Error;
 use crate::shared::error::{permanent, retryable};
 use crate::shared::invalid::ErrorClass;
 
+pub(super) const PUBLISH_REJECTED: &str = "RELAYBUS_KAFKA_PUBLISH_REJECTED";
 pub(super) const INVALID_MESSAGE: ErrorClass = ErrorClass {
     name: "InvalidKafkaMessageError",
     code: "RELAYBUS_KAFKA_INVALID_MESSAGE",
@@ -33,7 +34,7 @@ pub(super) fn refused(topic: &str, code: Code) -> Error {
         "Kafka rejected a record for the topic `{topic}` with `{code:?}`: {}",
         advice(code)
     );
-    retryable("RELAYBUS_KAFKA_PUBLISH_REJECTED", message)
+    retryable(PUBLISH_REJECTED, message)
 }
 
 fn advice(code: Code) -> &'static str {

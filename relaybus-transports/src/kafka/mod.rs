@@ -83,6 +83,7 @@
 //!
 //! # Limits
 //!
+//! - The consumer measures the round trip to one broker when it starts, and keeps the resulting fetch size until it stops.
 //! - gzip, snappy, lz4 and zstd compression are built in.
 //! - There are no callbacks for rebalances, or for OAuth tokens that do not come from OpenID Connect.
 //! - Do not add `topic` or `all` to the consumer's `debug` property: librdkafka 2.16 can then deadlock after a topic is
@@ -95,6 +96,7 @@ mod connection;
 mod consume;
 mod dead_letters;
 mod error;
+mod fetch_size;
 mod health;
 mod lost_cluster;
 mod message;

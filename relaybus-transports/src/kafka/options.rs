@@ -239,9 +239,9 @@ impl KafkaOptions {
 
     /// Like [`set`](Self::set), but only for the consumer. An example is `session.timeout.ms`.
     ///
-    /// The consumer fetches at most 64 KiB at a time, or one larger record batch, and decompresses all of it at once.
-    /// Its memory use therefore grows with your compression ratio and the number of brokers.
-    /// `consumer_set("fetch.max.bytes", ..)` changes the limit.
+    /// The consumer fetches 16 KiB per millisecond of its round trip to the brokers, but between 64 KiB and 1 MiB, or one
+    /// larger record batch. It decompresses a fetch at once, so its memory use is about that size times your compression
+    /// ratio and the number of brokers. `consumer_set("fetch.max.bytes", ..)` fixes the size.
     pub fn consumer_set(mut self, name: impl Into<String>, value: impl Into<String>) -> Self {
         self.settings.consumer.push((name.into(), value.into()));
         self

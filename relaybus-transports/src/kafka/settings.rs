@@ -41,16 +41,11 @@ const PRODUCER_FIXED: Layer<'_> = &[
     ("message.max.bytes", "100000000"),
 ];
 
-/// librdkafka decompresses a whole fetch at once, before it checks the size of its queue, and records can shrink a
-/// thousandfold. The broker still returns a larger batch whole.
-const FETCH_BYTES: &str = "65536";
-
 const CONSUMER_DEFAULTS: Layer<'_> = &[
     ("auto.commit.interval.ms", "1000"),
     // Otherwise, fetching pauses for a second whenever the local queue was full.
     ("fetch.queue.backoff.ms", "10"),
     ("queued.max.messages.kbytes", "4096"),
-    ("fetch.max.bytes", FETCH_BYTES),
 ];
 
 /// With `group.protocol=consumer`, the broker controls these settings, and the client rejects them.
@@ -112,10 +107,8 @@ impl Settings {
 
     pub(super) fn for_consumer(&self, group: &str) -> Result<ClientConfig> {
         let mut config = self.of_user(&self.consumer);
-        if config.get("fetch.max.bytes").is_none() {
-            // The client rejects a fetch size below this setting, which limits only producers.
-            config.set("message.max.bytes", FETCH_BYTES);
-        }
+        // The client rejects a fetch size below this setting, which limits only producers.
+        config.set("message.max.bytes", "1000");
         below(&mut config, CONSUMER_DEFAULTS);
         if has_new_protocol(&config) {
             above(&mut config, &[("statistics.interval.ms", "1000")]);

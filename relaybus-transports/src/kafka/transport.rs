@@ -3,6 +3,7 @@
 use std::fmt;
 use std::sync::{Arc, OnceLock};
 
+use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use rdkafka::producer::FutureProducer;
 use rdkafka::{ClientConfig, ClientContext};
@@ -11,10 +12,12 @@ use relaybus::{Error, Result};
 use tokio::sync::{Mutex, watch};
 
 use super::connection::Connection;
+use super::error::PUBLISH_REJECTED;
 use super::options::KafkaOptions;
 use super::rebalance::Status;
 use super::{consume, send};
 use crate::shared::background::within;
+use crate::shared::rejections::Rejections;
 
 /// A transport that sends events to a Kafka cluster and receives events from it. Clones share the connection, and
 /// dropping the last clone disconnects.
@@ -23,6 +26,7 @@ pub struct KafkaTransport(Arc<Inner>);
 
 struct Inner {
     connection: Arc<Connection>,
+    rejections: Rejections,
     /// The consumer's settings, if a group is configured. `subscribe` holds the lock while it runs.
     consumer: Mutex<Option<ClientConfig>>,
     subscription: OnceLock<watch::Receiver<Status>>,
@@ -81,6 +85,7 @@ impl KafkaOptions {
         Ok(KafkaTransport(Arc::new(Inner {
             consumer: Mutex::new(consumer.transpose()?),
             connection: Arc::new(Connection::new(self)?),
+            rejections: Rejections::default(),
             subscription: OnceLock::new(),
         })))
     }
@@ -104,7 +109,12 @@ impl Transport for KafkaTransport {
     }
 
     fn publish<'a>(&'a self, request: SendRequest<'a>) -> BoxFuture<'a, Result<()>> {
-        Box::pin(send::publish(&self.0.connection, request))
+        let (topic, sending) = (
+            request.destination,
+            send::publish(&self.0.connection, request),
+        );
+        let is_rejection = |error: &Error| error.code() == PUBLISH_REJECTED;
+        Box::pin(sending.inspect(move |sent| self.0.rejections.note(topic, sent, is_rejection)))
     }
 
     fn subscribe<'a>(
@@ -157,7 +167,8 @@ impl Transport for KafkaTransport {
         });
         let problems = of_consumer
             .into_iter()
-            .chain(self.0.connection.partition_problem());
+            .chain(self.0.connection.partition_problem())
+            .chain(self.0.rejections.problem());
         problems.reduce(|first, second| format!("{first}; {second}"))
     }
 

@@ -14,6 +14,7 @@ use super::subject;
 /// The server's limit.
 const MAX_NAME_BYTES: usize = 255;
 
+#[derive(Clone)]
 pub(super) struct Consumer {
     pub(super) group: String,
     pub(super) subject: String,
@@ -119,7 +120,7 @@ impl Consumer {
         Ok(stream)
     }
 
-    async fn create(&self, connection: &Connection) -> Result<()> {
+    pub(super) async fn create(&self, connection: &Connection) -> Result<()> {
         if self.state(connection).await?.is_some() {
             return Ok(());
         }

@@ -53,7 +53,7 @@ impl Connection {
             .await?;
         let response = response.ok_or_else(|| {
             unavailable(format!(
-                "JetStream does not respond to `{subject}`: wait for the cluster's leader, or connect to the servers that hold the stream, because a leaf node does not reach another JetStream domain; start a server with `--jetstream` only if none has it"
+                "JetStream does not respond to `{subject}`: wait for the cluster's leader, or connect to the servers that hold the stream, because a leaf node does not reach another JetStream domain; enable JetStream on a server only if none has it"
             ))
         })?;
         let response: Value =
@@ -81,7 +81,7 @@ impl Connection {
         match streams.as_array().map_or(&[][..], Vec::as_slice) {
             [Value::String(stream)] => Ok(stream.clone()),
             [] => Err(Error::configuration(format!(
-                "no stream in this JetStream domain captures the subject `{subject}`, and relaybus cannot read a mirror or a sourced copy: connect to the servers that hold the original stream or, if there is none, create one with `{}`",
+                "no stream in this JetStream domain captures the subject `{subject}`, and relaybus cannot read a mirror, a sourced copy or only the result of a subject transform: receive a wildcard that matches the subject before and after its transform, connect to the servers that hold the original stream or, if there is none, create one with `{}`",
                 stream_command(subject)
             ))),
             _ => Err(Error::configuration(format!(

@@ -33,17 +33,21 @@
 //! messages. That write needs access to the table `relaybus_reports`. A member without access logs a warning, and relies on
 //! the consumer alone.
 //!
-//! The evidence of a restore is a missing event that is younger than the inbox's retention. If every acknowledged message is
-//! older by the time you start the members, they only log a warning. In that case, lengthen the retention before you start
-//! them.
+//! A member that starts or takes over looks up each acknowledged message after the position in the inbox, before it receives.
+//! Without a position, as in a database of release 0.11.0, it looks up all that are younger than the inbox's retention. A
+//! missing event is the evidence of a restore. Older messages cannot be looked up, so lengthen the retention before you start
+//! the members on an older backup. Otherwise they may only log a warning.
+//!
+//! The group also records the name of each destination's stream. If a subject moves twice while the group is stopped, the
+//! stream in between is never read. Neither is an old stream whose settings the user may no longer read.
 //!
 //! # Removed messages
 //!
 //! If the stream's limits have removed messages that the group had not read, the group continues with the oldest remaining
 //! one. It logs an error with the sequence numbers, and `relaybus status` shows it for a day or until that member restarts.
 //!
-//! The server does not say which subjects those messages had. If the stream also has subjects outside the destination, the
-//! error therefore says that events may be lost, and needs a backlog. Without one, a starting member only logs a warning.
+//! The server does not say which subjects those messages had. If the stream also has subjects outside the destination, a
+//! member therefore only logs a warning that events may be lost, when it starts or has a backlog.
 //! Losses from a `workqueue` stream, and those from `max_msgs_per_subject` behind an older message, are not detected.
 //!
 //! # Messages
@@ -68,6 +72,7 @@ mod credentials;
 mod error;
 mod jetstream;
 mod message;
+mod moves;
 mod options;
 mod position;
 mod pull;

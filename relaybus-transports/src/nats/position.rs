@@ -3,25 +3,37 @@
 //! A new consumer reads its stream from the beginning, although the inbox forgets old ids. An old consumer stays where
 //! it is when the database is restored, or when the stream loses its tail. The record reveals both.
 //!
+//! # Identity
+//!
+//! - **A message** is its sequence number and the time that the server gave it. The number alone is reused by a recreated
+//!   stream, and after a lost tail.
+//! - **A stream** is its name and its messages. A record is about the stream of that name if the stream still has a
+//!   message that the record names. An unchanged time of creation proves the same without a request, also after those
+//!   messages have expired. A changed one proves nothing, because a snapshot or an edit can change it.
+//! - **A position** is the messages of one stream that match a filter, up to a sequence number and a time. Without a record
+//!   about the stream, it is empty. `moves` records the name of the stream that a group reads.
+//!
+//! The group skips the messages within its position. Of the others, `rewind` looks up those that the consumer has passed.
+//!
 //! # Invariants
 //!
 //! 1. **The record is never ahead of the inbox.** It takes only the consumer's ack floor, and a message is stored before
-//!    it is acknowledged. A member that has not been reading all along first looks for messages that the inbox has
-//!    lost (`rewind`). The record may lag, because the inbox drops duplicates.
-//! 2. **A recreated stream is never skipped.** A record counts only for the stream with the same time of creation. It
-//!    covers only messages that are no newer than the stream's last one was, so a sequence number that is reused
-//!    after a lost tail is not covered either.
-//! 3. **A member writes at most once per destination and second,** and once more when it closes. It writes between
-//!    two pulls, which is usually every five seconds, and only if the position has changed.
+//!    it is acknowledged. A member that has not been reading all along first rewinds. The record may lag, because the
+//!    inbox drops duplicates.
+//! 2. **A member writes a position at most once per second,** and once more when it closes. It writes between two pulls,
+//!    which is usually every five seconds, and only if the record has changed.
+//! 3. **Release 0.12.0 shares the records.** It ignores fields that it does not know, and omits them when it writes.
 //!
 //! The consumer itself is never moved. That would need more permissions, and release 0.11.0 and work queues accept only
 //! a consumer that starts at the beginning. A reader acknowledges covered messages without storing them instead.
 
+use std::collections::HashMap;
 use std::time::Duration;
 
 use relaybus::__private::{Escaped, InboxMemory};
 use relaybus::codec::Message;
 use relaybus::{Error, Result};
+use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 use tokio::time::Instant;
@@ -48,6 +60,10 @@ pub(super) struct Record {
     time: i64,
     /// The stream can remove messages up to this sequence number without causing a report. No message is skipped for it.
     accounted: u64,
+    /// The stream's first and last message. An earlier snapshot of the stream still has the first, and the last is the
+    /// last to expire.
+    #[serde(default)]
+    ends: Vec<(u64, i64)>,
 }
 
 impl Record {
@@ -67,6 +83,8 @@ pub(super) struct Position {
     stored: Option<Record>,
     /// The record that this member has computed last, even if it could not write it.
     latest: Option<Record>,
+    /// Whether a record is about the stream, by the record's filter and both times of creation.
+    recognized: HashMap<[String; 3], bool>,
     /// Whether this member has been reading without a failure since it last compared the consumer with the inbox.
     pub(super) is_verified: bool,
     compared_at: Option<Instant>,
@@ -88,7 +106,7 @@ impl Position {
         (self.compared_at).is_some_and(|at| now() - at < MIN_INTERVAL)
     }
 
-    fn warn_once(&mut self, error: &Error) {
+    pub(super) fn warn_once(&mut self, error: &Error) {
         if !std::mem::replace(&mut self.has_warned, true) {
             tracing::warn!(
                 error = %Escaped(error),
@@ -105,13 +123,14 @@ impl Reader {
         let inbox = self.inbox.clone();
         let mut may_pull = true;
         if let Some(memory) = inbox.__memory()
-            && let Some(records) = self.load(memory).await?
+            && let Some(records) = self.load(memory, &self.scope()).await?
         {
             // The stream may have been recreated between the two requests for `state` and `stream`.
             (self.consumer.check_same(&self.connection, &state.progress)).await?;
             may_pull = state.progress.range.1 <= stream.last;
             self.position.is_verified &= may_pull;
             self.compare(memory, records, state, stream).await?;
+            self.record_stream(memory).await;
         }
         (self.position.is_verified, self.position.compared_at) = (may_pull, Some(now()));
         Ok(may_pull)
@@ -132,8 +151,12 @@ impl Reader {
     }
 
     /// Returns `None` if this service's role has no access to the records.
-    async fn load(&mut self, memory: &dyn InboxMemory) -> Result<Option<Vec<Record>>> {
-        match memory.positions(&self.scope()).await {
+    pub(super) async fn load<T: DeserializeOwned>(
+        &mut self,
+        memory: &dyn InboxMemory,
+        scope: &str,
+    ) -> Result<Option<Vec<T>>> {
+        match memory.positions(scope).await {
             Ok(found) => {
                 self.position.has_loaded = true;
                 let parse = |one| serde_json::from_value(one).ok();
@@ -155,30 +178,33 @@ impl Reader {
     async fn compare(
         &mut self,
         memory: &dyn InboxMemory,
-        mut records: Vec<Record>,
+        records: Vec<Record>,
         state: &State,
         stream: &Stream,
     ) -> Result<()> {
-        let (filter, position) = (self.consumer.subject.clone(), &mut self.position);
+        let filter = self.consumer.subject.clone();
         let stored = records.iter().find(|one| one.filter == filter).cloned();
-        let is_current = |record: &Record| record.stream_created == stream.created;
-        let own = stored.clone().filter(is_current);
-        records.retain(is_current);
-        position.records = records;
-        position.latest = position.latest.take().filter(is_current);
+        let mut current = Vec::new();
+        for record in records {
+            if self.is_about(&record, stream).await? {
+                current.push(record);
+            }
+        }
+        let own = current.iter().find(|one| one.filter == filter).cloned();
+        let position = &mut self.position;
+        position.records = current;
+        position
+            .latest
+            .take_if(|latest| latest.stream_created != stream.created);
         let (floor, mut rewound) = ((state.progress.range.0 - 1).min(stream.last), None);
-        // Without any record, the consumer is one of release 0.11.0 or the database is new, so the floor is the start.
-        if stored != position.stored || stored.is_some() && !position.is_verified {
-            // If the database went back while this member was reading, newer events hide the gap that it left.
-            let recorded = own.as_ref().map_or(0, |own| own.sequence);
-            let undone = (position.stored.as_ref())
-                .filter(|known| is_current(known) && known.sequence > recorded)
-                .map(|known| known.sequence);
+        // A member that can write no record would search the whole retention period after every failure.
+        let cannot_record = stored.is_none() && position.latest.is_some();
+        if stored != position.stored || !position.is_verified && !cannot_record {
             let passed = match state.progress.unacknowledged {
                 0 => state.progress.range.1.min(stream.last),
                 _ => floor,
             };
-            rewound = (self.rewind(memory, own.as_ref(), undone, passed)).await?;
+            rewound = (self.rewind(memory, own.as_ref(), stream.first, passed)).await?;
         }
         // The floor of a new consumer has passed the messages that the stream had already removed.
         let is_floor_read =
@@ -194,6 +220,10 @@ impl Reader {
             sequence,
             time,
             accounted,
+            ends: vec![
+                (stream.first, stream.first_time),
+                (stream.last, stream.last_time),
+            ],
         };
         self.position.stored = stored;
         if self.position.stored.as_ref() != Some(&latest) && !self.position.is_recent() {
@@ -205,6 +235,23 @@ impl Reader {
         }
         self.position.latest = Some(latest);
         Ok(())
+    }
+
+    async fn is_about(&mut self, record: &Record, stream: &Stream) -> Result<bool> {
+        if record.stream_created == stream.created {
+            return Ok(true);
+        }
+        let key = [&record.filter, &record.stream_created, &stream.created].map(String::clone);
+        if let Some(is_about) = self.position.recognized.get(&key) {
+            return Ok(*is_about);
+        }
+        let mut is_about = false;
+        // A record of release 0.12.0 names only its own last message, and only if that was the stream's last.
+        for &(sequence, time) in record.ends.iter().chain(&[(record.sequence, record.time)]) {
+            is_about = is_about || self.connection.time_of(stream, sequence).await? == Some(time);
+        }
+        self.position.recognized.insert(key, is_about);
+        Ok(is_about)
     }
 
     /// Reports the messages after `floor` that the stream has removed unread. Returns the new `accounted`.
@@ -225,10 +272,10 @@ impl Reader {
                 read + 1,
                 if is_certain { "are" } else { "may be" }
             );
-            if is_certain || state.undelivered > 0 {
+            if is_certain {
                 tracing::error!("{loss}", loss = Escaped(&loss));
                 lock(&self.status).loss = Some((loss, now()));
-            } else if !position.is_verified {
+            } else if state.undelivered > 0 || !position.is_verified {
                 tracing::warn!("{loss}", loss = Escaped(&loss));
             }
         }

@@ -3,7 +3,7 @@
 use relaybus::__private::Escaped;
 use relaybus::clock::Timestamp;
 use relaybus::{Error, Result};
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use super::connection::Connection;
 use super::error::unexpected;
@@ -13,42 +13,64 @@ use super::subject;
 pub(super) struct Stream {
     pub(super) name: String,
     pub(super) config: Value,
-    /// Differs when the stream has been deleted and created again.
+    /// Differs when the stream has been created again, and can also differ after a snapshot or an edit.
     pub(super) created: String,
     /// The sequence numbers of the first and the last message.
     pub(super) first: u64,
     pub(super) last: u64,
-    /// The time of the last message, in milliseconds.
+    /// The times of those messages, in milliseconds.
+    pub(super) first_time: i64,
     pub(super) last_time: i64,
     pub(super) consumers: u64,
 }
 
 impl Connection {
     pub(super) async fn stream(&self, name: &str) -> Result<Stream> {
-        let operation = format!("STREAM.INFO.{name}");
-        let info = self.call(&operation, None).await?;
-        info.and_then(|info| Stream::parse(name, info))
-            .ok_or_else(|| unexpected(&operation))
+        let found = self.find_stream(name).await?;
+        found.ok_or_else(|| unexpected(&format!("STREAM.INFO.{name}")))
     }
 
-    /// Returns `None` if the user may not read the settings of this stream.
+    /// Returns `None` if the stream does not exist, or the user may not read its settings.
     pub(super) async fn stream_if_permitted(&self, name: &str) -> Result<Option<Stream>> {
         let subject = format!("$JS.API.STREAM.INFO.{name}");
-        (self.unless_denied(&subject, self.stream(name)).await).transpose()
+        let found = self.unless_denied(&subject, self.find_stream(name)).await;
+        found.unwrap_or(Ok(None))
     }
+
+    async fn find_stream(&self, name: &str) -> Result<Option<Stream>> {
+        let operation = format!("STREAM.INFO.{name}");
+        let parse = |info| Stream::parse(name, info).ok_or_else(|| unexpected(&operation));
+        self.call(&operation, None).await?.map(parse).transpose()
+    }
+
+    /// Returns the time of a message in milliseconds, if the stream has it.
+    pub(super) async fn time_of(&self, stream: &Stream, sequence: u64) -> Result<Option<i64>> {
+        if sequence == 0 {
+            return Ok(None);
+        }
+        let operation = format!("STREAM.MSG.GET.{}", stream.name);
+        let found = self.call(&operation, Some(json!({ "seq": sequence })));
+        Ok(found
+            .await?
+            .and_then(|found| millis(&found["message"]["time"])))
+    }
+}
+
+fn millis(time: &Value) -> Option<i64> {
+    time.as_str()?.parse().ok().map(Timestamp::as_millis)
 }
 
 impl Stream {
     fn parse(name: &str, mut info: Value) -> Option<Self> {
         let (config, state) = (info.get_mut("config")?.take(), &info["state"]);
-        let last_time = state["last_ts"].as_str().and_then(|time| time.parse().ok());
         Some(Self {
             name: name.to_owned(),
             config,
             created: info["created"].as_str()?.to_owned(),
             first: state["first_seq"].as_u64()?,
             last: state["last_seq"].as_u64()?,
-            last_time: last_time.map_or(0, Timestamp::as_millis),
+            first_time: millis(&state["first_ts"]).unwrap_or(0),
+            last_time: millis(&state["last_ts"]).unwrap_or(0),
             consumers: state["consumer_count"].as_u64()?,
         })
     }

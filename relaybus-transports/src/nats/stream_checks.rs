@@ -34,7 +34,10 @@ impl Connection {
         let reading = async {
             let name = self.unless_denied("$JS.API.STREAM.NAMES", self.stream_of(subject));
             match name.await.transpose()? {
-                Some(name) => self.stream_if_permitted(&name).await,
+                Some(name) => {
+                    let subject = format!("$JS.API.STREAM.INFO.{name}");
+                    (self.unless_denied(&subject, self.stream(&name)).await).transpose()
+                }
                 None => Ok(None),
             }
         };
@@ -65,6 +68,10 @@ pub(super) struct Routing {
     config: Option<Value>,
     /// Whether another stream now captures the subject. The reader finishes the old stream first.
     pub(super) has_moved: bool,
+    /// Whether the reader knows that no former stream must be finished before this one.
+    pub(super) is_next: bool,
+    /// Whether the group's record names this stream.
+    pub(super) is_recorded: bool,
 }
 
 impl Routing {
@@ -73,6 +80,8 @@ impl Routing {
             checked_at: now(),
             config: None,
             has_moved: false,
+            is_next: false,
+            is_recorded: false,
         }
     }
 }

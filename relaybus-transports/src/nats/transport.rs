@@ -3,6 +3,7 @@
 use std::fmt;
 use std::sync::{Arc, Mutex};
 
+use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use relaybus::codec::Binding;
 use relaybus::store::stable_hash;
@@ -18,6 +19,7 @@ use super::message::write_headers;
 use super::options::NatsOptions;
 use super::reader::{Reader, Status};
 use crate::shared::background::{lock, spawn, within};
+use crate::shared::rejections::Rejections;
 use crate::shared::subscription::subscribe_once;
 
 /// A transport that sends events to NATS JetStream and receives events from it, in order. Clones share the connection,
@@ -27,6 +29,7 @@ pub struct NatsTransport(Arc<Inner>);
 
 struct Inner {
     connection: Arc<Connection>,
+    rejections: Rejections,
     subscription: OnceCell<()>,
     readers: Mutex<Vec<(AbortHandle, Arc<Mutex<Status>>)>>,
     /// Each reader's task holds a receiver until it ends.
@@ -81,6 +84,7 @@ impl NatsOptions {
         self.check()?;
         Ok(NatsTransport(Arc::new(Inner {
             connection: Arc::new(Connection::new(self)?),
+            rejections: Rejections::default(),
             subscription: OnceCell::new(),
             readers: Mutex::default(),
             running: watch::Sender::new(()),
@@ -107,7 +111,7 @@ impl Transport for NatsTransport {
 
     fn publish<'a>(&'a self, request: SendRequest<'a>) -> BoxFuture<'a, Result<()>> {
         let (connection, subject) = (&self.0.connection, request.destination);
-        Box::pin(async move {
+        let sending = async move {
             // The server can reject one message and accept the next, so each send waits for the previous one.
             for event in request.events {
                 let message = connection.wire.encode(event, Binding::Nats);
@@ -122,7 +126,10 @@ impl Transport for NatsTransport {
                 request.confirm(1);
             }
             Ok(())
-        })
+        };
+        // The server denies a permission by not responding, so every failure on an open connection counts.
+        let is_connected = |_: &Error| connection.client().is_ok();
+        Box::pin(sending.inspect(move |sent| self.0.rejections.note(subject, sent, is_connected)))
     }
 
     fn subscribe<'a>(
@@ -161,7 +168,8 @@ impl Transport for NatsTransport {
         let readers = lock(&self.0.readers);
         let problems = readers
             .iter()
-            .flat_map(|(_, status)| lock(status).problems());
+            .flat_map(|(_, status)| lock(status).problems())
+            .chain(self.0.rejections.problem());
         problems.reduce(|first, second| format!("{first}; {second}"))
     }
 

@@ -5,10 +5,8 @@ use std::time::Duration;
 use relaybus::Result;
 use tokio::time::Instant;
 
-use super::consumer::{Consumer, Progress, State};
-use super::position::Position;
+use super::consumer::Progress;
 use super::reader::{POLL_INTERVAL, Reader};
-use super::stream_checks::Routing;
 use crate::shared::background::{now, sleep};
 use crate::shared::backoff::Backoff;
 
@@ -59,10 +57,11 @@ impl Reader {
 
     /// Polls the consumer once, and reads unless another member does.
     async fn turn(&mut self, role: &mut Role) -> Result<()> {
-        let state = self.consumer.state(&self.connection).await?;
-        let is_finished = |state: &State| self.routing.has_moved && state.is_drained();
-        let Some(mut state) = state.filter(|state| !is_finished(state)) else {
-            return self.declare_again().await;
+        self.return_to_former_stream().await?;
+        // The old stream is finished only if it is drained after the move.
+        let has_moved = self.routing.has_moved;
+        let Some(mut state) = self.consumer.state(&self.connection).await? else {
+            return self.declare_again(false).await;
         };
         role.update(&state.progress, state.is_pulled);
         let (began, mut may_pull) = (now(), true);
@@ -76,6 +75,9 @@ impl Reader {
             }
         } else if !role.is_active {
             self.check_routing(None).await;
+        }
+        if role.is_active && has_moved && state.is_drained() {
+            return self.declare_again(true).await;
         }
         let mut caught_up = Ok(());
         if role.is_active && state.progress.unacknowledged > 0 {
@@ -98,18 +100,5 @@ impl Reader {
             role.is_active = self.pull(&state, &mut role.below_floor).await?;
         }
         caught_up
-    }
-
-    /// Replaces a consumer that was deleted, or whose subject has moved to another stream.
-    async fn declare_again(&mut self) -> Result<()> {
-        let Consumer { group, subject, .. } = &self.consumer;
-        let consumer = Consumer::declare(&self.connection, group, subject).await?;
-        if consumer.stream != self.consumer.stream {
-            self.position = Position::default();
-        }
-        (self.consumer, self.routing) = (consumer, Routing::new());
-        self.position.is_verified = false;
-        self.report_settings(None, None);
-        Ok(())
     }
 }

@@ -27,8 +27,8 @@
 //! - `relaybus`: The topic exchange. A sender declares nothing else, and needs only `write` if it exists.
 //! - `relaybus.billing`: The group's queue, with a single active consumer.
 //! - `relaybus.dead`, `relaybus.billing.dead`: The dead-letter exchange and queue.
-//! - `relaybus.billing.ordered`: Replaces a queue whose arguments come from an earlier release. An exchange of this name marks
-//!   it.
+//! - `relaybus.billing.ordered`: Replaces a queue whose arguments come from an earlier release. A member checks for it when it
+//!   starts, and the AMQP client and the broker log a harmless `NOT_FOUND` error if there is none.
 //! - `relaybus.billing.ordered.lock`: Exists while a member reads such an old queue.
 //!
 //! Another service's exchange can have any type, but only a topic exchange understands wildcards. It should be durable,
@@ -67,7 +67,7 @@
 //! # Limits
 //!
 //! - The sender waits for an event's confirm before it sends the next event of that key, so a key gets one event per round trip.
-//! - The exchange names `<queue>.ordered` and `<queue>.ordered.lock` are reserved. A member deletes such an exchange if it is unbound.
+//!   A full queue can reject one message and accept the next, and an AMQP transaction does not report that rejection.
 //! - A queue that an earlier release created keeps RabbitMQ 4.2's `consumer_timeout`, which redelivers a held batch every 30
 //!   minutes. A policy can raise it.
 //! - The AMQP client cannot parse a property or header name that is not UTF-8. The group is blocked for 100 reconnections,

@@ -5,15 +5,19 @@
 //! has the earlier ones, and the inbox drops the overlap. The member holds a lock throughout, so that no other member
 //! reads the old queue, or binds it again after a gap.
 //!
+//! **The broker reports a queue that is slow to respond as empty and unused.** The member therefore unbinds the old queue,
+//! and leaves it, only on a count that shows a message or the member's own consumer.
+//!
 //! The old queue is read for as long as it exists, because its retry queues and its other bindings still fill it. That
 //! has its own connection, so that a failure does not requeue the successor's messages.
 
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::StreamExt;
 use relaybus::{Error, Result};
 
-use super::connection::Link;
+use super::connection::{Link, close_channel};
 use super::error::{cannot, is_missing};
 use super::queue::find_queue;
 use super::reader::Reader;
@@ -21,7 +25,7 @@ use super::reconnect::{Duty, Keeper};
 use super::settle::Settler;
 use super::status::Part;
 use super::successor::Stage;
-use crate::shared::background::sleep;
+use crate::shared::background::{sleep, within};
 
 const STANDBY: &str = "this member is on standby until the group's old queue has no consumer";
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
@@ -72,9 +76,11 @@ impl OldQueue {
         if !successor.try_lock(&channel).await? {
             return Ok(());
         }
-        self.unbind(link, is_moved).await?;
-        if self.empty(link).await? {
-            successor.advance(Stage::Moved);
+        if self.backlog(link).await?.is_some() {
+            self.unbind(link, is_moved).await?;
+            if self.empty(link).await? {
+                successor.advance(Stage::Moved);
+            }
         }
         successor.unlock(&channel).await
     }
@@ -97,15 +103,31 @@ impl OldQueue {
     /// Stores the messages that the old queue has now, and returns whether they are all stored. It does not wait for
     /// an empty queue, because another binding may keep filling it.
     async fn empty(&self, link: &Link) -> lapin::Result<bool> {
-        let (old, channel) = (&self.settler.topology.queue, link.channel().await?);
-        let counts = find_queue(&channel, old).await?;
-        if counts.message_count() == 0 || counts.consumer_count() > 0 {
-            return Ok(counts.consumer_count() == 0);
-        }
-        let consumer = self.reader.subscribe(&channel, old).await?;
-        let count = counts.message_count().into();
-        let read = self.reader.read(link, &channel, consumer, count, MAX_IDLE);
+        let count: u32 = match self.backlog(link).await? {
+            None => return Ok(false),
+            Some(0) => return Ok(true),
+            Some(count) => count,
+        };
+        let (old, mut channel) = (&self.settler.topology.queue, link.channel().await?);
+        let consumer = self.reader.subscribe(link, &mut channel, old).await?;
+        let read = (self.reader).read(link, &channel, consumer, count.into(), MAX_IDLE);
         read.await
+    }
+
+    /// Returns the length of the old queue, or `None` if it has a consumer or must be counted again.
+    async fn backlog(&self, link: &Link) -> lapin::Result<Option<u32>> {
+        let (old, mut channel) = (&self.settler.topology.queue, link.channel().await?);
+        let counts = find_queue(&channel, old).await?;
+        if counts.message_count() > 0 || counts.consumer_count() > 0 {
+            return Ok((counts.consumer_count() == 0).then_some(counts.message_count()));
+        }
+        let mut consumer = self.reader.subscribe(link, &mut channel, old).await?;
+        let counts = find_queue(&channel, old).await?;
+        // The count omits the messages that are on their way to this consumer. Closing the channel requeues them.
+        let is_empty: bool = (counts.message_count(), counts.consumer_count()) == (0, 1)
+            && within(CHECK_INTERVAL, consumer.next()).await.is_none();
+        close_channel(&channel).await;
+        Ok(is_empty.then_some(0))
     }
 }
 

@@ -29,6 +29,8 @@ pub(super) struct Reader {
     settler: Arc<Settler>,
     /// Whether the queue may still have a message that lapin cannot parse.
     is_isolating: AtomicBool,
+    /// Whether the queue has rejected a consumer's timeout, as a classic queue does on RabbitMQ 4.3.
+    rejects_timeout: AtomicBool,
 }
 
 impl Reader {
@@ -36,10 +38,32 @@ impl Reader {
         Self {
             settler,
             is_isolating: AtomicBool::new(false),
+            rejects_timeout: AtomicBool::new(false),
         }
     }
 
+    /// A rejected timeout closes `channel`, which is then replaced.
     pub(super) async fn subscribe(
+        &self,
+        link: &Link,
+        channel: &mut Channel,
+        queue: &ShortString,
+    ) -> lapin::Result<Consumer> {
+        match self.try_subscribe(channel, queue).await {
+            Err(error)
+                if error
+                    .to_string()
+                    .contains(&format!("invalid arg '{}'", CONSUMER_TIMEOUT.0)) =>
+            {
+                self.rejects_timeout.store(true, Relaxed);
+                *channel = link.channel().await?;
+                self.try_subscribe(channel, queue).await
+            }
+            subscribed => subscribed,
+        }
+    }
+
+    async fn try_subscribe(
         &self,
         channel: &Channel,
         queue: &ShortString,
@@ -53,7 +77,11 @@ impl Reader {
             .basic_qos(prefetch, BasicQosOptions::default())
             .await?;
         let (options, mut arguments) = (BasicConsumeOptions::default(), FieldTable::default());
-        arguments.insert(CONSUMER_TIMEOUT.0.into(), CONSUMER_TIMEOUT.1.into());
+        // A quorum queue may lack this argument. At a timeout, RabbitMQ 4.3 would pass only the expired messages to the
+        // next member, which breaks the order.
+        if !self.rejects_timeout.load(Relaxed) {
+            arguments.insert(CONSUMER_TIMEOUT.0.into(), CONSUMER_TIMEOUT.1.into());
+        }
         channel
             .basic_consume(queue.clone(), ShortString::default(), options, arguments)
             .await

@@ -3,15 +3,14 @@
 //! A queue's arguments cannot be changed, so a group whose queue has those of an earlier release gets a second queue.
 //! `old_queue.rs` moves the group there. Every stage is derived from the broker's state, so a crash loses nothing.
 
-use lapin::options::{ExchangeDeleteOptions, QueueDeclareOptions, QueueDeleteOptions};
+use lapin::options::{QueueDeclareOptions, QueueDeleteOptions};
 use lapin::types::{FieldTable, ShortString};
-use lapin::{Channel, ExchangeKind, Queue};
+use lapin::{Channel, Queue};
 use relaybus::Result;
 use tokio::sync::watch;
 
 use super::connection::Link;
 use super::error::{ACCESS_REFUSED, RESOURCE_LOCKED, is_missing, reply_code};
-use super::exchange::Exchange;
 use super::message::text;
 use super::queue::{find_queue, name};
 
@@ -36,8 +35,6 @@ pub(super) struct Successor {
     pub(super) name: ShortString,
     /// The exclusive queue that a member holds while it reads, binds or unbinds the old queue.
     lock: ShortString,
-    /// An exchange that only shows whether the successor exists. Nothing is sent to it.
-    marker: Exchange,
     stage: watch::Sender<Stage>,
 }
 
@@ -47,7 +44,6 @@ impl Successor {
         Ok(Self {
             old: old.clone(),
             lock: name(&format!("{successor}.lock"))?,
-            marker: Exchange::new(successor.clone(), Some(ExchangeKind::Fanout)),
             name: successor,
             stage: watch::Sender::new(Stage::Unknown),
         })
@@ -68,14 +64,7 @@ impl Successor {
     }
 
     /// Whether the successor exists, which it can even after an operator has deleted the old queue.
-    ///
-    /// lapin and the broker log the check for a missing queue as an error, which would alarm every group that never
-    /// moved. Deleting the marker "if unused" is silent when it is missing, and fails while the successor is bound to it.
     pub(super) async fn exists(&self, link: &Link) -> lapin::Result<bool> {
-        let channel: Channel = link.channel().await?;
-        if delete_if_unused(&channel, &self.name).await.is_ok() {
-            return Ok(false);
-        }
         match find_queue(&link.channel().await?, &self.name).await {
             Err(error) if is_missing(&error) || reply_code(&error) == Some(ACCESS_REFUSED) => {
                 Ok(false)
@@ -84,16 +73,17 @@ impl Successor {
         }
     }
 
-    /// Binds the successor to its marker. That checks all three permissions on their name. The lock's permission is
-    /// checked too, while the earlier release still runs, by deleting an exchange that does not exist.
-    pub(super) async fn mark(&self, link: &Link) -> lapin::Result<()> {
-        let (channel, key) = (self.marker.channel(link).await?, ShortString::default());
-        delete_if_unused(&channel, &self.lock).await?;
-        match self.marker.bind(&channel, &self.name, &key).await {
-            // Another member's `exists` deleted the marker before the bind. That member declares it again.
-            Err(error) if is_missing(&error) => Ok(()),
-            bound => bound,
+    /// Fails if the user lacks a permission that the move needs, so that it fails while the earlier release still runs.
+    pub(super) async fn check_permissions(&self, link: &Link) -> lapin::Result<()> {
+        let (channel, name) = (link.channel().await?, || self.name.clone());
+        // Removing a binding that does not exist needs `write` and `read` on these names, and changes nothing.
+        let unbinding =
+            channel.queue_unbind(name(), name(), self.lock.clone(), FieldTable::default());
+        unbinding.await?;
+        if self.try_lock(&channel).await? {
+            self.unlock(&channel).await?;
         }
+        Ok(())
     }
 
     /// Takes the lock for the channel's connection. If another connection has it, the broker closes `channel`.
@@ -129,10 +119,4 @@ impl Successor {
         });
         Ok(old)
     }
-}
-
-async fn delete_if_unused(channel: &Channel, exchange: &ShortString) -> lapin::Result<()> {
-    let (if_unused, nowait) = (true, false);
-    let options = ExchangeDeleteOptions { if_unused, nowait };
-    channel.exchange_delete(exchange.clone(), options).await
 }

@@ -37,6 +37,8 @@ pub(super) struct Topology {
     arguments: Option<FieldTable>,
     /// Whether the broker has confirmed that the queue has these arguments, and so dead-letters a rejected message.
     pub(super) is_verified: AtomicBool,
+    /// Whether `<queue>` turned out to have no consumer timeout. The broker would log every further rejection.
+    lacks_timeout: AtomicBool,
     /// Whether this member has bound its patterns during [`Stage::Waiting`], or found the old queue being emptied.
     has_bound_in_wait: AtomicBool,
     pub(super) dead_exchange: Exchange,
@@ -72,6 +74,7 @@ impl Topology {
             arguments: (!options.is_existing_queue).then(|| arguments(&dead_exchange, &queue)),
             queue,
             is_verified: AtomicBool::new(false),
+            lacks_timeout: AtomicBool::new(false),
             has_bound_in_wait: AtomicBool::new(false),
             dead_exchange: Exchange::new(dead_exchange, Some(ExchangeKind::Direct)),
             dead_queue,
@@ -136,7 +139,7 @@ impl Topology {
         if successor.stage() == Stage::InPlace
             || is_first && !successor.exists(link).await.map_err(explain)?
         {
-            match ensure_queue(link, channel, queue, arguments.clone()).await {
+            match self.ensure_in_place(link, channel, arguments).await {
                 Err(error) if is_of_another_mode(&error) => {}
                 Ok(false) if is_first => {
                     return Err(Error::configuration(format!(
@@ -155,8 +158,8 @@ impl Topology {
             let is_verified =
                 ensure_queue(link, channel, &successor.name, arguments.clone()).await?;
             self.is_verified.store(is_verified, Relaxed);
-            successor.mark(link).await?;
             if successor.stage() < Stage::Waiting {
+                successor.check_permissions(link).await?;
                 successor.survey(&link.channel().await?).await?;
             }
             Ok(())
@@ -170,6 +173,30 @@ impl Topology {
                 _ => cannot(&format!("declare the queue `{new}`"), &error),
             }
         })
+    }
+
+    /// Declares `<queue>`. A queue of `ordered_batches` lacks the consumer timeout, which RabbitMQ compares since 4.3.2.
+    async fn ensure_in_place(
+        &self,
+        link: &Link,
+        channel: &mut Channel,
+        arguments: &FieldTable,
+    ) -> lapin::Result<bool> {
+        let as_known = || {
+            let mut arguments = arguments.inner().clone();
+            if self.lacks_timeout.load(Relaxed) {
+                arguments.remove(CONSUMER_TIMEOUT.0);
+            }
+            FieldTable::from(arguments)
+        };
+        match ensure_queue(link, channel, &self.queue, as_known()).await {
+            Err(error) if differs_in(&error, CONSUMER_TIMEOUT.0) => {
+                self.lacks_timeout.fetch_not(Relaxed);
+                *channel = link.channel().await?;
+                ensure_queue(link, channel, &self.queue, as_known()).await
+            }
+            declared => declared,
+        }
     }
 
     /// Binds the patterns on `channel`. A waiting member binds them to the old queue, whose members may lack one of them.
@@ -283,7 +310,10 @@ fn arguments(dead_exchange: &ShortString, dead_key: &ShortString) -> FieldTable 
 /// Whether the broker rejected a declaration because the queue has the arguments of an earlier release's other modes.
 /// The error names the first difference, and another framework's queue already differs in its dead-letter exchange.
 fn is_of_another_mode(error: &lapin::Error) -> bool {
-    let text: String = error.to_string();
-    let differs = |argument: &str| text.contains(&format!("inequivalent arg '{argument}'"));
-    differs("x-max-length-bytes") || differs("x-delivery-limit") || differs(CONSUMER_TIMEOUT.0)
+    let arguments = ["x-max-length-bytes", "x-delivery-limit", CONSUMER_TIMEOUT.0];
+    arguments.iter().any(|argument| differs_in(error, argument))
+}
+
+fn differs_in(error: &lapin::Error, argument: &str) -> bool {
+    (error.to_string()).contains(&format!("inequivalent arg '{argument}'"))
 }

@@ -23,6 +23,7 @@ use super::settle::Settler;
 use super::status::{Part, Status};
 use super::topology::Topology;
 use crate::shared::background::{spawn, within};
+use crate::shared::rejections::Rejections;
 use crate::shared::subscription::subscribe_once;
 use crate::shared::wire::Wire;
 
@@ -36,6 +37,7 @@ struct Inner {
     options: Arc<RabbitMqOptions>,
     wire: Wire,
     publishing: Arc<Publishing>,
+    rejections: Rejections,
     started: OnceCell<()>,
     /// Only its task owns the consumer, because the consumer's inbox owns the bus, which owns this transport.
     consuming: OnceCell<Arc<Status>>,
@@ -106,6 +108,7 @@ impl RabbitMqOptions {
             wire: Wire::new(options.codec.clone()),
             publishing,
             options,
+            rejections: Rejections::default(),
             started: OnceCell::new(),
             consuming: OnceCell::new(),
             work: Arc::default(),
@@ -177,7 +180,9 @@ impl Transport for RabbitMqTransport {
                 "RabbitMQ is low on memory or disk space and blocks publishers".to_owned(),
             );
         }
-        self.0.consuming.get()?.problem()
+        let of_consumer = self.0.consuming.get().and_then(|status| status.problem());
+        let problems = of_consumer.into_iter().chain(self.0.rejections.problem());
+        problems.reduce(|first, second| format!("{first}; {second}"))
     }
 
     fn close(&self) -> BoxFuture<'_, Result<()>> {
@@ -206,7 +211,10 @@ impl Inner {
         if !self.started.initialized() {
             Box::pin(self.unless_closed(self.connect())).await?;
         }
-        send(&*self.publishing.for_events()?, &self.wire, request).await
+        let (publisher, destination) = (self.publishing.for_events()?, request.destination);
+        let sent = send(&publisher, &self.wire, request).await;
+        (self.rejections).note(destination, &sent, |_| publisher.link.is_up());
+        sent
     }
 
     async fn subscribe(&self, destinations: &[String], inbox: Inbox) -> Result<Arc<Status>> {

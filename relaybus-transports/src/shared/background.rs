@@ -17,7 +17,6 @@ pub(crate) fn spawn<T: Send + 'static>(
     tokio::spawn(future)
 }
 
-#[cfg(feature = "nats")]
 pub(crate) fn now() -> tokio::time::Instant {
     tokio::time::Instant::now()
 }

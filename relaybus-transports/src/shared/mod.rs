@@ -6,6 +6,7 @@ pub(crate) mod batch;
 pub(crate) mod error;
 pub(crate) mod gather;
 pub(crate) mod invalid;
+pub(crate) mod rejections;
 #[cfg(any(feature = "nats", feature = "rabbitmq"))]
 pub(crate) mod subscription;
 pub(crate) mod wire;

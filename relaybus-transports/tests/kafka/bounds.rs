@@ -14,7 +14,13 @@ use crate::kit::*;
 
 /// Counts the messages, and keeps none.
 #[derive(Clone, Debug, Default)]
-struct Counter(Arc<AtomicUsize>);
+pub(crate) struct Counter(Arc<AtomicUsize>);
+
+impl Counter {
+    pub(crate) fn count(&self) -> usize {
+        self.0.load(SeqCst)
+    }
+}
 
 impl Receive for Counter {
     fn receive_all<'a>(
@@ -67,7 +73,7 @@ async fn memory_does_not_grow_with_a_compressed_backlog() {
         subscribe(&transport, &[topic], counter.clone())
             .await
             .unwrap();
-        until("all records", || counter.0.load(SeqCst) == count).await;
+        until("all records", || counter.count() == count).await;
     });
     let peak: u64 = peak.await.unwrap();
     println!("{count} records: {peak} MiB");

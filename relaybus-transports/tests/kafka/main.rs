@@ -12,6 +12,7 @@ mod bus;
 mod cluster;
 mod contract;
 mod damaged_logs;
+mod distance;
 mod groups;
 mod invalid;
 mod kit;

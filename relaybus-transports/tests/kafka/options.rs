@@ -118,3 +118,16 @@ async fn a_failed_subscription_can_be_retried_once_the_topic_exists() {
     heard.until(20).await;
     member.close().await.unwrap();
 }
+
+#[tokio::test]
+async fn a_consumer_starts_with_a_small_fetch_size() {
+    let cluster = Cluster::shared();
+    let topic = cluster.topic(1, &[]).await;
+    let options = cluster
+        .member(&topic)
+        .consumer_set("fetch.max.bytes", "262144");
+    let (both, heard) = listening(options, &topic).await;
+    route(&both, &topic, &runs(1, 0..1)).await;
+    heard.until(1).await;
+    both.close().await.unwrap();
+}

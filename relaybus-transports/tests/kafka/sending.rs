@@ -283,3 +283,15 @@ async fn closing_waits_for_a_send_that_has_begun() {
         "closed",
     );
 }
+
+#[tokio::test]
+async fn a_rejected_send_is_reported_until_one_succeeds() {
+    let (cluster, topic) = (Cluster::shared(), unique("late"));
+    let sender = connected(cluster.options()).await;
+    let error = refusal(&sender, &topic, &event("e1", None)).await;
+    assert_eq!(sender.problem(), Some(error.to_string()));
+    cluster.create(&[new_topic(&topic, 1)]).await;
+    route(&sender, &topic, &runs(1, 0..1)).await;
+    assert_eq!(sender.problem(), None);
+    sender.close().await.unwrap();
+}

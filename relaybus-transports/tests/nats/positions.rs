@@ -2,9 +2,11 @@
 
 use std::ops::Range;
 
-use relaybus::event::EventType;
+use relaybus::event::{EventType, RawPayload};
 use relaybus::transport::Transport;
 use relaybus_testing::transport_suite::kit::send_all;
+use serde::Deserialize;
+use serde_json::{Value, json};
 
 use crate::kit::{
     CONSUMER, Hang, ONE_NODE, STREAM, SUBJECT, Setup, Site, numbered, send_numbers, until,
@@ -31,14 +33,30 @@ async fn messages_that_were_removed_unread_are_reported() {
     removed_messages(ONE_NODE).await;
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn a_resent_event_does_not_end_the_search_after_a_restore() {
+    resent_event(ONE_NODE).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_stream_is_recognized_by_its_messages() {
+    new_time_of_creation(ONE_NODE).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_stopped_group_finishes_the_stream_that_its_subject_has_left() {
+    moved_subject(ONE_NODE).await;
+}
+
 /// The first events are read as release 0.11.0 reads them, without a record.
 pub(crate) async fn new_consumer(setup: Setup) {
     let (site, database) = (setup.start(""), Database::default());
     let sender = site.sender().await;
     send_numbers(&sender, 0..10).await;
     read_without_record(&site).await;
+    database.receive(&site.heard.stored()).await;
     send_numbers(&sender, 10..30).await;
-    database.run(&site, 10..30).await;
+    database.run(&site, 0..30).await;
     database.forget().await;
     site.call(&format!("CONSUMER.DELETE.{STREAM}.{CONSUMER}"), "");
     send_numbers(&sender, 30..35).await;
@@ -67,7 +85,7 @@ pub(crate) async fn restored_database(setup: Setup) {
     backup.run(&site, 0..25).await;
     backup.forget().await;
     send_numbers(&sender, 25..45).await;
-    // The newest messages prove nothing, because no handler takes them.
+    // No handler takes the newest messages.
     let mut ignored: Vec<_> = (100..140).map(numbered).collect();
     for event in &mut ignored {
         event.event_type = EventType::from_static("other.v1");
@@ -78,14 +96,102 @@ pub(crate) async fn restored_database(setup: Setup) {
     backup.run(&site, 25..50).await;
 }
 
+/// One backup has a position. The other has only events, like a backup of release 0.11.0.
+pub(crate) async fn resent_event(setup: Setup) {
+    let (site, backups) = (setup.start(""), [Database::default(), Database::default()]);
+    let sender = site.sender().await;
+    send_numbers(&sender, 0..5).await;
+    backups[0].run(&site, 0..5).await;
+    send_numbers(&sender, 5..105).await;
+    // The stream keeps these copies, because their payload differs. They fill the first two steps of a search.
+    for copy in 0..100 {
+        let mut event = numbered(copy % 5);
+        event.payload = RawPayload::new(copy.to_string()).unwrap();
+        send_all(&sender, SUBJECT, &[event]).await;
+    }
+    read_without_record(&site).await;
+    backups[0].run(&site, 5..105).await;
+    for number in 0..5 {
+        backups[1]
+            .bus()
+            .build()
+            .unwrap()
+            .receive(numbered(number))
+            .await
+            .unwrap();
+    }
+    backups[1].run(&site, 0..105).await;
+}
+
+/// The record keeps the stream's first message, its last one, or only what release 0.12.0 has written.
+pub(crate) async fn new_time_of_creation(setup: Setup) {
+    let (site, database) = (setup.start(""), Database::default());
+    let sender = site.sender().await;
+    let edits: [fn(&mut Value); 3] = [
+        |record| (record["ends"][0][1], record["sequence"]) = (json!(1), json!(9999)),
+        |record| (record["ends"][1][1], record["sequence"]) = (json!(1), json!(9999)),
+        |record| drop(record.as_object_mut().unwrap().remove("ends")),
+    ];
+    send_numbers(&sender, 0..10).await;
+    database.run(&site, 0..10).await;
+    let (name, record) = database.position().await;
+    serde_json::from_value::<RecordOfRelease12>(record.clone()).unwrap();
+    send_numbers(&sender, 10..12).await;
+    for edit in edits {
+        let mut record = record.clone();
+        record["streamCreated"] = json!("2020-01-01T00:00:00Z");
+        edit(&mut record);
+        database.replace_position(&name, &record).await;
+        database.forget().await;
+        site.call(&format!("CONSUMER.DELETE.{STREAM}.{CONSUMER}"), "");
+        database.run(&site, 10..12).await;
+    }
+}
+
+/// What release 0.12.0 requires of a record.
+#[derive(Deserialize)]
+#[serde(rename_all = "camelCase")]
+#[expect(dead_code, reason = "it only has to parse")]
+struct RecordOfRelease12 {
+    filter: String,
+    stream_created: String,
+    sequence: u64,
+    time: i64,
+    accounted: u64,
+}
+
+/// The backup is from before the move, and finds the old stream's consumer drained.
+pub(crate) async fn moved_subject(setup: Setup) {
+    let (site, [database, backup]) = (setup.start(""), [(); 2].map(|()| Database::default()));
+    site.add_quick_consumer();
+    let sender = site.sender().await;
+    send_numbers(&sender, 0..10).await;
+    database.run(&site, 0..10).await;
+    backup.run(&site, 0..10).await;
+    send_numbers(&sender, 10..20).await;
+    site.nats.update_stream(STREAM, "other", "").unwrap();
+    site.nats.add_stream("NEW", "orders.>", "").unwrap();
+    send_numbers(&sender, 20..30).await;
+    for database in [database, backup] {
+        let service = database.start(&site, SUBJECT).await;
+        until("the new stream is read", || database.has_handled(29)).await;
+        database.expect_handled(&service, 10..30).await;
+        service.bus.stop().await.unwrap();
+    }
+}
+
 pub(crate) async fn removed_messages(setup: Setup) {
     let (site, database) = (setup.start(r#""max_msgs":10"#), Database::default());
     let sender = site.sender().await;
     send_numbers(&sender, 0..5).await;
-    database.run(&site, 0..5).await;
+    let service = database.start(&site, "orders.>").await;
+    database.until_handled(5).await;
+    database.expect_handled(&service, 0..5).await;
+    service.bus.stop().await.unwrap();
     send_numbers(&sender, 5..30).await;
-    let service = database.start(&site, SUBJECT).await;
-    database.expect(&site, &service, 20..30).await;
+    let service = database.start(&site, "orders.>").await;
+    database.until_handled(10).await;
+    database.expect_handled(&service, 20..30).await;
     let problem = service.transport.problem().unwrap();
     assert!(problem.contains("the messages 6 to 20"), "{problem}");
     assert!(service.transport.is_ready());
@@ -118,19 +224,15 @@ async fn a_consumer_that_is_ahead_of_the_record_is_no_evidence_of_a_restore() {
     database.run(&site, 10..12).await;
 }
 
-/// The inbox has forgotten the older messages after the record, but has the newer ones.
 #[tokio::test(flavor = "multi_thread")]
 async fn the_record_advances_past_what_another_member_has_stored() {
     let (site, database) = (ONE_NODE.start(""), Database::default());
-    let sender = site.sender().await;
     database.run(&site, 0..0).await;
-    let other = database.bus().build().unwrap();
-    send_numbers(&sender, 0..100).await;
+    send_numbers(&site.sender().await, 0..100).await;
     read_without_record(&site).await;
-    for received in &site.heard.stored()[50..] {
-        other.receive(received.event.clone()).await.unwrap();
-    }
-    database.run(&site, 50..100).await;
+    database.receive(&site.heard.stored()).await;
+    database.run(&site, 0..100).await;
+    database.forget().await;
     site.call(&format!("CONSUMER.DELETE.{STREAM}.{CONSUMER}"), "");
     database.run(&site, 0..0).await;
 }
@@ -155,6 +257,7 @@ async fn a_quiet_subject_and_a_work_queue_raise_no_alarm() {
     flood(130..160).await;
     assert_eq!(service.transport.problem(), None);
     service.bus.stop().await.unwrap();
+    flood(160..190).await;
     send_numbers(&sender, 1..2).await;
     expect_no_alarm(&site, &database, 1..2).await;
 

@@ -6,9 +6,12 @@ use std::time::Duration;
 
 use relaybus::bus::{RelayBusBuilder, RetentionOptions};
 use relaybus::clock::Timestamp;
-use relaybus::store::{EventStore, PurgeRequest};
+use relaybus::store::operate::Existing;
+use relaybus::store::{EventStore, PurgeRequest, StateKind};
+use relaybus::transport::Received;
 use relaybus::{Handler, MemoryStore, RelayBus};
 use relaybus_transports::nats::NatsTransport;
+use serde_json::Value;
 
 use crate::kit::{SUBJECT, Site, numbered, until};
 
@@ -53,6 +56,7 @@ impl Database {
         let service = self.start(site, SUBJECT).await;
         self.expect(site, &service, numbers).await;
         service.bus.stop().await.unwrap();
+        until("the pull has ended", || site.consumer()["num_waiting"] == 0).await;
     }
 
     pub(crate) async fn expect(
@@ -82,6 +86,35 @@ impl Database {
             self.handled.lock().unwrap().len() >= count
         })
         .await;
+    }
+
+    pub(crate) fn has_handled(&self, number: usize) -> bool {
+        self.handled.lock().unwrap().contains(&format!("e{number}"))
+    }
+
+    /// Stores events without a position.
+    pub(crate) async fn receive(&self, events: &[Received]) {
+        let bus = self.bus().build().unwrap();
+        for received in events {
+            bus.receive(received.event.clone()).await.unwrap();
+        }
+    }
+
+    /// The name and the content of the only position.
+    pub(crate) async fn position(&self) -> (String, Value) {
+        let state = &self.store.parts().state;
+        let records = state.read_state(StateKind::Position).await.unwrap();
+        let (name, body) = records
+            .into_iter()
+            .find(|(_, body)| body.contains("sequence"))
+            .unwrap();
+        (name, serde_json::from_str(&body).unwrap())
+    }
+
+    pub(crate) async fn replace_position(&self, name: &str, record: &Value) {
+        let (state, body) = (&self.store.parts().state, record.to_string());
+        let written = state.write_state(StateKind::Position, name, Some(&body), Existing::Replace);
+        written.await.unwrap();
     }
 
     /// Deletes the completed events, as retention does.

@@ -1,9 +1,12 @@
 //! Servers, streams and consumers as operators set them up.
 
+use std::io::{Read, Write};
+use std::net::TcpStream;
 use std::sync::Arc;
 
 use relaybus::transport::Transport;
 use relaybus::{Event, MemoryStore, RelayBus, Route};
+use relaybus_servers::free_port;
 use relaybus_servers::nats::{Nats, Version};
 use relaybus_testing::transport_suite::kit::send_all;
 use relaybus_transports::nats::NatsTransport;
@@ -42,6 +45,20 @@ async fn a_bus_that_only_sends_starts_while_the_server_is_down() {
     bus.stop().await.unwrap();
 }
 
+#[test]
+fn the_manuals_server_syncs_each_message_before_it_confirms_it() {
+    let manual = include_str!("../../../docs/transports/nats.md");
+    let command = manual.lines().find(|line| line.ends_with("> nats.conf"));
+    let settings = command.unwrap().split('\'').nth(1).unwrap();
+    let monitor = format!("127.0.0.1:{}", free_port().unwrap());
+    let settings = format!("{settings}\nhttp: \"{monitor}\"");
+    let _nats = Nats::start(Version::Current, 1, &settings).unwrap();
+    let (mut socket, mut state) = (TcpStream::connect(monitor).unwrap(), String::new());
+    socket.write_all(b"GET /jsz HTTP/1.0\r\n\r\n").unwrap();
+    socket.read_to_string(&mut state).unwrap();
+    assert!(state.contains(r#""sync_always": true"#), "{state}");
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn a_limit_per_subject_must_reject_new_messages_too() {
     let site = ONE_NODE.start(PER_SUBJECT);
@@ -56,10 +73,12 @@ async fn a_limit_per_subject_must_reject_new_messages_too() {
         "NATS_PUBLISH_REJECTED",
         advice,
     );
+    assert!(sender.problem().unwrap().contains(advice));
     let cured = format!(r#"{PER_SUBJECT},"discard_new_per_subject":true"#);
     site.nats.update_stream(STREAM, "orders.>", &cured).unwrap();
     let _member = site.member().await;
     send_numbers(&sender, 0..10).await;
+    assert_eq!(sender.problem(), None);
     site.expect(0..10).await;
 }
 
@@ -86,6 +105,15 @@ async fn a_subject_transform_delivers_or_fails_the_start() {
         .start(r#""subject_transform":{"src":"orders.*","dest":"orders.{{partition(3,1)}}.$1"}"#);
     let error = site.refusal(site.options(), &[SUBJECT]).await;
     assert_error(&error, "CONFIGURATION", "remove the transform");
+    site.nats
+        .add_stream(
+            "NEWS",
+            "news",
+            r#""subject_transform":{"dest":"stored.news"}"#,
+        )
+        .unwrap();
+    let error = site.refusal(site.options(), &["stored.news"]).await;
+    assert_error(&error, "CONFIGURATION", "subject transform");
     let member = site.try_join(site.options(), &["orders.>"], Hang::Never);
     let member = member.await.unwrap();
     send_numbers(&member.transport, 0..3).await;

@@ -7,15 +7,41 @@ use relaybus_testing::transport_suite::TransportFactory;
 use relaybus_testing::transport_suite::kit::{Listener, send_all};
 
 use crate::logs::Logs;
+use crate::moving::{OldGroup, OldMode};
 use crate::rig::*;
 
 #[tokio::test]
-async fn a_first_start_logs_no_error() {
+async fn a_first_start_logs_no_error_except_for_the_missing_successor() {
     let (rig, logs) = (Rig::new(), Logs::capture());
     let (transport, heard) = listening(rig.options()).await;
     send_all(&transport, THERE, &events(1)).await;
     heard.until(1).await;
     assert_eq!(logs.errors_about(&rig), [""; 0]);
+}
+
+#[tokio::test]
+async fn exchanges_with_the_names_of_the_successor_and_its_lock_are_left_alone() {
+    let (fresh, old) = (
+        Rig::new(),
+        OldGroup::new(Rig::new(), OldMode::Default).await,
+    );
+    for rig in [&fresh, &old.rig] {
+        let owner = rig.plain().await;
+        let declare = async |options| {
+            for suffix in [".ordered", ".ordered.lock"] {
+                let declared = owner.exchange_declare(
+                    rig.queue(suffix).into(),
+                    ExchangeKind::Topic,
+                    options,
+                    table([]),
+                );
+                declared.await.unwrap();
+            }
+        };
+        declare(ExchangeDeclareOptions::default()).await;
+        let _member = listening(rig.options()).await;
+        declare(ExchangeDeclareOptions::default().passive()).await;
+    }
 }
 
 #[tokio::test]

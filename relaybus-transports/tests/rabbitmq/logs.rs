@@ -17,9 +17,11 @@ impl Logs {
         Self
     }
 
-    /// The errors that name one of the rig's exchanges or queues.
+    /// The errors that name one of the rig's exchanges or queues, except that of a starting member's check for a successor.
     pub(crate) fn errors_about(&self, rig: &Rig) -> Vec<String> {
-        self.with(&["ERROR", &rig.exchange])
+        let mut errors = self.with(&["ERROR", &rig.exchange]);
+        errors.retain(|error| !error.contains(&format!("no queue '{}'", rig.queue(".ordered"))));
+        errors
     }
 
     /// The lines that contain all of these texts.

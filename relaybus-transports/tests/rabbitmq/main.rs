@@ -15,6 +15,7 @@ mod logs;
 mod member_process;
 mod moving;
 mod ordering;
+mod patched;
 mod rebinding;
 mod receiving;
 mod restricted;

@@ -71,7 +71,7 @@ impl OldGroup {
         bound.await.unwrap();
     }
 
-    async fn old_member(&self) -> RabbitMqTransport {
+    pub(crate) async fn old_member(&self) -> RabbitMqTransport {
         self.bind_old_queue("orders.*").await;
         self.join(self.rig.options().existing_queue(self.rig.queue("")))
             .await
@@ -319,7 +319,7 @@ async fn only_the_holder_of_the_lock_unbinds_and_reads_the_old_queue() {
     locked.await.unwrap();
     let _member = group.member().await;
     until("it has tried twice", async || {
-        logs.with(&["ERROR", "RESOURCE_LOCKED", &lock]).len() > 1 || !group.heard.ids().is_empty()
+        logs.with(&["ERROR", "RESOURCE_LOCKED", &lock]).len() > 2 || !group.heard.ids().is_empty()
     })
     .await;
     assert_eq!(group.heard.ids(), [""; 0]);

@@ -183,6 +183,7 @@ impl Rig {
             self.exchange.clone(),
             format!("{}.dead", self.exchange),
             self.queue(".ordered"),
+            self.queue(".ordered.lock"),
         ] {
             channel
                 .exchange_delete(exchange.into(), Default::default())

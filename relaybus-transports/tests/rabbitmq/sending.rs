@@ -6,6 +6,7 @@ use std::collections::BTreeSet;
 use futures_util::future::join_all;
 use lapin::types::AMQPValue;
 use relaybus::event::{Headers, RawPayload};
+use relaybus::transport::Transport;
 use relaybus::{Event, MemoryStore, RelayBus, Route};
 use relaybus_testing::fault::{FaultPlan, FaultyStore, Op};
 use relaybus_testing::transport_suite::kit::{event, send, send_all};
@@ -246,4 +247,15 @@ async fn a_route_sends_the_events_of_one_key_without_a_store_round_trip_for_each
     bus.stop().await.unwrap();
     let round_trips: u64 = faults.calls(Op::Turn);
     assert!(round_trips < EVENTS as u64 / 2, "{round_trips}");
+}
+
+#[tokio::test]
+async fn a_rejected_send_is_reported_until_one_succeeds() {
+    let rig = Rig::new();
+    let sender = connected(rig.options()).await;
+    let error = fails_with(&sender, UNROUTABLE).await;
+    assert_eq!(sender.problem(), Some(error.to_string()));
+    rig.plain_queue(table([])).await;
+    send_all(&sender, THERE, &events(1)).await;
+    assert_eq!(sender.problem(), None);
 }

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use relaybus::catalog::wire_types;
 use relaybus::codec::{JsonEnvelope, body};
 use relaybus::transport::Transport;
 use relaybus::{Envelope, Event, Handler, MemoryStore, RelayBus, Route, catalog, produce};
@@ -32,6 +33,7 @@ pub(crate) async fn are_received(
     destination: &str,
     transport: impl Fn(JsonEnvelope) -> Arc<dyn Transport>,
 ) {
+    are_required(name, &transport);
     let codec = JsonEnvelope::typed_by(body("name")).id(body("id"));
     let codec = codec.payload("data").build().unwrap();
     let bus = || RelayBus::builder(MemoryStore::new()).transport(transport(codec.clone()));
@@ -60,4 +62,24 @@ pub(crate) async fn are_received(
         sender.stop().await.unwrap();
     }
     receiver.stop().await.unwrap();
+}
+
+/// Checks that `build` rejects a receiver whose route keeps it from applying a wire name, unless its codec has the name.
+fn are_required(name: &str, transport: impl Fn(JsonEnvelope) -> Arc<dyn Transport>) {
+    let build = |names| {
+        let codec = JsonEnvelope::typed_by(body("name"))
+            .id(body("id"))
+            .payload("data");
+        RelayBus::builder(MemoryStore::new())
+            .source("tracking")
+            .transport(transport(codec.wire_types(names).build().unwrap()))
+            .receive_from(name, ["parcels"])
+            .handler(Handler::new("tracking", async |_: Envelope<Sent>, _| {}))
+            .route(Route::to(name, "copies").event::<Sent>())
+            .build()
+    };
+    let error = build(Vec::new()).unwrap_err();
+    assert_eq!(error.code(), "RELAYBUS_WIRE_TYPES_UNSUPPORTED");
+    assert!(error.to_string().contains("`Parcel was sent`"), "{error}");
+    build(wire_types::<Parcels>()).unwrap();
 }

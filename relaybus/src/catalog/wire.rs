@@ -70,7 +70,7 @@ pub(crate) fn declare_wire_types(
     linked
         .sort_by(|one, other| (&one.event_type, &one.name).cmp(&(&other.event_type, &other.name)));
     linked.dedup();
-    let mut apply = Vec::new();
+    let (mut apply, mut applied, mut unread) = (Vec::new(), Vec::new(), Vec::new());
     for (name, transport) in transports {
         let routes: Vec<&Route> = routes
             .iter()
@@ -78,24 +78,35 @@ pub(crate) fn declare_wire_types(
             .collect();
         let sent = names_of(name, &routes)?;
         warn_about_unused_names(&routes, &sent, &linked);
-        let receives = subscriptions.iter().any(|one| one.transport == *name);
-        let more = match receives {
-            true => received_names(&linked, &sent, &routes, handlers),
-            false => Vec::new(),
-        };
-        if !more.is_empty() {
-            match transport.declare_wire_types(&[&sent[..], &more].concat()) {
-                Ok(all) => {
-                    apply.push(all);
-                    continue;
+        let mut more = Vec::new();
+        if subscriptions.iter().any(|one| one.transport == *name) {
+            for (wire, obstacle) in received_names(&linked, &sent, &routes, handlers) {
+                match obstacle {
+                    Some(cause) => unread.push((transport, wire, cause.to_owned())),
+                    None => more.push(wire),
                 }
-                Err(error) => more
-                    .iter()
-                    .for_each(|wire| warn_about_unread_name(wire, handlers, &error)),
             }
+        }
+        let all: Vec<WireType> = sent.iter().chain(more.clone()).cloned().collect();
+        match (!more.is_empty()).then(|| transport.declare_wire_types(&all)) {
+            Some(Ok(names)) => {
+                apply.push(names);
+                applied.extend(all);
+                continue;
+            }
+            Some(Err(why)) => {
+                unread.extend(more.iter().map(|&one| (transport, one, why.to_string())))
+            }
+            None => {}
         }
         if !sent.is_empty() {
             apply.push(transport.declare_wire_types(&sent)?);
+            applied.extend(sent);
+        }
+    }
+    for (transport, wire, cause) in unread {
+        if !handlers.local_of(&wire.event_type).is_empty() {
+            reject_unread(&**transport, wire, &cause, applied.contains(wire))?;
         }
     }
     Ok(apply)
@@ -140,14 +151,14 @@ fn names_of(transport: &str, routes: &[&Route]) -> Result<Vec<WireType>> {
     })
 }
 
-/// Those of the `linked` names that a transport lacks, and that have only one meaning on this bus. The bus may receive an event for
-/// another process's handler, so it also takes names that it does not handle itself.
-fn received_names(
-    linked: &[WireType],
+/// Those of the `linked` names that a transport lacks, each with the reason why it cannot have it, if there is one. The bus may
+/// receive an event for another process's handler, so it also takes names that it does not handle itself.
+fn received_names<'l>(
+    linked: &'l [WireType],
     sent: &[WireType],
     routes: &[&Route],
     handlers: &Handlers,
-) -> Vec<WireType> {
+) -> Vec<(&'l WireType, Option<&'static str>)> {
     let routed: BTreeSet<&str> = routes
         .iter()
         .flat_map(|route| route.events.present())
@@ -161,36 +172,42 @@ fn received_names(
         }
         let clashes =
             |other: &WireType| (other.event_type == wire.event_type) != (other.name == wire.name);
-        if routed.contains(wire.event_type.as_str()) || routed.contains(&*wire.name) {
-            warn_about_unread_name(
-                wire,
-                handlers,
-                &"the name would change what a route of this bus sends",
-            );
-        } else if linked.iter().chain(sent).any(clashes) {
-            warn_about_unread_name(
-                wire,
-                handlers,
-                &"two catalogs or routes disagree about the name",
-            );
-        } else {
-            names.push(wire.clone());
-        }
+        let is_routed = routed.contains(wire.event_type.as_str()) || routed.contains(&*wire.name);
+        let is_disputed = linked.iter().chain(sent).any(clashes);
+        let obstacle = (is_routed
+            .then_some("the name would change what a route of this bus sends"))
+        .or(is_disputed.then_some("two catalogs or routes disagree about the name"));
+        names.push((wire, obstacle));
     }
     names
 }
 
-fn warn_about_unread_name(wire: &WireType, handlers: &Handlers, cause: &dyn std::fmt::Display) {
-    if handlers.local_of(&wire.event_type).is_empty() {
-        return;
+/// Fails because a handler would miss the messages with this name. It only warns if the name `has_other_use`, because the events
+/// then probably use that other transport.
+fn reject_unread(
+    transport: &dyn Transport,
+    wire: &WireType,
+    cause: &str,
+    has_other_use: bool,
+) -> Result<()> {
+    let (event_type, name) = (wire.event_type.clone(), String::new());
+    // A further name collides if the application has given the codec its own name for this type.
+    if let Err(Error::WireTypeCollision { .. }) =
+        transport.declare_wire_types(&[WireType { event_type, name }])
+    {
+        return Ok(());
     }
-    tracing::warn!(
-        event_type = %Escaped(&wire.event_type),
-        wire_name = wire.name,
-        cause = %Escaped(&cause),
-        "a receiving transport was not given an event's wire name, so it drops messages with that name unless its codec has it: \
-         if senders use the name, receive with a `JsonEnvelope` codec that has `.wire_types(wire_types::<Catalog>())`"
+    let message = format!(
+        "the transport `{}` cannot receive `{}` under its wire name `{}` ({cause}): use a `JsonEnvelope` codec whose `.wire_types(..)` has the name that the senders use, or remove the wire name",
+        transport.name(),
+        wire.event_type,
+        wire.name
     );
+    if !has_other_use {
+        return Err(Error::WireTypesUnsupported { message });
+    }
+    tracing::warn!("{message}", message = Escaped(&message));
+    Ok(())
 }
 
 /// A subset of a catalog does not inherit its wire names, and released programs depend on the bytes that it sends.

@@ -118,7 +118,7 @@ async fn one_catalog_can_have_produced_and_consumed_subsets() {
 
 #[tokio::test]
 async fn a_failed_startup_check_leaves_the_store_and_transport_unused() {
-    let wire = Arc::new(Wire::default());
+    let wire = Arc::new(Wire::mapping_names());
     let bus = builder()
         .transport(wire.clone())
         .receive_from("wire", ["orders"])

@@ -135,29 +135,18 @@ fn two_routes_may_give_an_event_the_same_wire_name() {
     assert_eq!(wire.names(), [pair("order.placed.v1", "A")]);
 }
 
-/// Builds a bus that receives `OrderShipped`. Returns the transport's wire names and the logged warnings
-/// about them.
-fn received(
-    builder: RelayBusBuilder<MemoryStore>,
-    wire: Wire,
-) -> (Vec<(String, String)>, Vec<String>) {
-    let (wire, log) = (Arc::new(wire), log::Logged::capture());
+fn receiving(builder: RelayBusBuilder<MemoryStore>) -> RelayBusBuilder<MemoryStore> {
     let handler = Handler::new("h", |_: Envelope<OrderShipped>, _| async {});
-    let builder = builder
-        .transport(wire.clone())
-        .receive_from("wire", ["orders"]);
-    builder.handler(handler).build().unwrap();
-    (wire.names(), log.with("wire name"))
+    builder.receive_from("wire", ["orders"]).handler(handler)
 }
 
 #[test]
 fn a_receiving_transport_gets_wire_names_unless_they_would_rename_outgoing_events() {
     let shipped = vec![pair("order.shipped.v1", "Order Shipped")];
     for builder in [builder(), builder().route(route())] {
-        assert_eq!(
-            received(builder, Wire::mapping_names()),
-            (shipped.clone(), vec![])
-        );
+        let wire = Arc::new(Wire::mapping_names());
+        receiving(builder).transport(wire.clone()).build().unwrap();
+        assert_eq!(wire.names(), shipped);
     }
     let (wire, other) = (
         Arc::new(Wire::mapping_names()),
@@ -171,9 +160,9 @@ fn a_receiving_transport_gets_wire_names_unless_they_would_rename_outgoing_event
         (plain, Wire::mapping_names(), "would change what a route"),
         (builder(), Wire::default(), "no names here"),
     ] {
-        let (names, warnings) = received(builder, wire);
-        assert_eq!((names, warnings.len()), (vec![], 1));
-        assert!(warnings[0].contains(cause), "{warnings:?}");
+        let (code, message) = refusal(receiving(builder), wire);
+        assert_eq!(code, "RELAYBUS_WIRE_TYPES_UNSUPPORTED");
+        assert!(message.contains(cause), "{message}");
     }
 }
 

@@ -1,9 +1,12 @@
 //! An operator edits a stream or a consumer while a member is idle.
 
+use std::fs;
+
 use relaybus::transport::Transport;
 use serde_json::json;
 
-use crate::kit::{CONSUMER, Hang, ONE_NODE, STREAM, send_numbers, until};
+use crate::kit::{CONSUMER, Hang, ONE_NODE, STREAM, SUBJECT, send_numbers, until};
+use crate::service::Database;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_subject_that_moves_is_read_from_the_old_stream_and_then_from_the_new_one() {
@@ -19,6 +22,60 @@ async fn a_subject_that_moves_is_read_from_the_old_stream_and_then_from_the_new_
     send_numbers(&sender, 20..30).await;
     member.hang(Hang::Never);
     site.expect(0..30).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_part_of_a_wildcard_that_moves_is_finished_first_unless_its_stream_is_gone() {
+    let (site, database) = (ONE_NODE.start(""), Database::default());
+    let sender = site.sender().await;
+    let run = async |destination: &str, numbers: std::ops::Range<usize>| {
+        let service = database.start(&site, destination).await;
+        until("the last event is handled", || {
+            database.has_handled(numbers.end - 1)
+        })
+        .await;
+        database.expect_handled(&service, numbers).await;
+        service.bus.stop().await.unwrap();
+        database.forget().await;
+    };
+    send_numbers(&sender, 0..10).await;
+    run("orders.>", 0..10).await;
+    send_numbers(&sender, 10..20).await;
+    site.nats.update_stream(STREAM, "orders.paid", "").unwrap();
+    site.nats.add_stream("NEW", SUBJECT, "").unwrap();
+    send_numbers(&sender, 20..30).await;
+    run(SUBJECT, 10..30).await;
+    site.call("STREAM.DELETE.NEW", "");
+    site.nats.add_stream("NEWEST", SUBJECT, "").unwrap();
+    send_numbers(&sender, 30..40).await;
+    run(SUBJECT, 30..40).await;
+}
+
+/// The new stream gets the first half of the old one's messages, as from an earlier snapshot.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_stream_that_is_restored_without_its_consumer_repeats_no_event() {
+    let (mut site, database) = (ONE_NODE.start(""), Database::default());
+    send_numbers(&site.sender().await, 0..10).await;
+    let (folder, copy) = (
+        site.nats.messages_folder(0, STREAM),
+        tempfile::tempdir().unwrap(),
+    );
+    site.nats.process(0).stop().unwrap();
+    fs::copy(folder.join("1.blk"), copy.path().join("1.blk")).unwrap();
+    site.nats.restart(0).unwrap();
+    send_numbers(&site.sender().await, 10..20).await;
+    database.run(&site, 0..20).await;
+    database.forget().await;
+    site.call(&format!("STREAM.DELETE.{STREAM}"), "");
+    site.nats.add_stream(STREAM, "orders.>", "").unwrap();
+    site.nats.process(0).stop().unwrap();
+    fs::remove_dir_all(&folder).unwrap();
+    fs::create_dir(&folder).unwrap();
+    fs::copy(copy.path().join("1.blk"), folder.join("1.blk")).unwrap();
+    site.nats.restart(0).unwrap();
+    assert_eq!(site.messages(STREAM).len(), 10);
+    send_numbers(&site.sender().await, 20..25).await;
+    database.run(&site, 20..25).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -41,6 +41,9 @@ on_every_setup! {
     positions::recreated_stream
     positions::restored_database
     positions::removed_messages
+    positions::resent_event
+    positions::new_time_of_creation
+    positions::moved_subject
     members::a_healthy_member_never_catches_up
     members::a_frozen_member_is_replaced
     members::lost_acknowledgements_are_repeated

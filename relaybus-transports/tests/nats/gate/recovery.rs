@@ -16,7 +16,11 @@ use relaybus_transports::nats::NatsTransport;
 use serde_json::{Value, json};
 
 use crate::kit::{ONE_NODE, STREAM, SUBJECT, Setup, Site, WAIT_TIMEOUT, send_numbers, until};
+use crate::positions::read_without_record;
 use crate::service::Database;
+
+/// Where release 0.12.0 looks for the position too.
+const SCOPE: &str = "billing ORDERS nats";
 
 #[tokio::test(flavor = "multi_thread")]
 async fn no_message_is_skipped_after_the_stream_has_lost_its_tail() {
@@ -122,6 +126,35 @@ async fn a_database_that_goes_back_under_a_running_member_gets_its_events_again(
     .await;
 }
 
+/// The events before `e50` have expired. The inbox has either all later ones, or only one that was resent.
+#[tokio::test(flavor = "multi_thread")]
+async fn the_first_unexpired_message_decides_whether_the_expired_ones_were_stored() {
+    for (has_record, stored, expected) in
+        [(true, 50..100, 50), (true, 70..71, 100), (false, 0..0, 50)]
+    {
+        let site = ONE_NODE.start("");
+        let (earlier, member) = join(&site, Store::default()).await;
+        until("the position is recorded", || earlier.recorded().is_some()).await;
+        member.close().await.unwrap();
+        send_numbers(&site.sender().await, 0..100).await;
+        read_without_record(&site).await;
+        let mut state = earlier.state().clone();
+        state.ids = stored.map(|number| format!("e{number}")).collect();
+        state.positions.retain(|_, _| has_record);
+        let store = Store {
+            state: Mutex::new(state),
+            first_unexpired: 50,
+            ..Store::default()
+        };
+        let (store, _member) = join(&site, store).await;
+        until("the record is complete", || {
+            store.recorded() == Some(json!(100))
+        })
+        .await;
+        assert_eq!(store.state().ids.len(), expected);
+    }
+}
+
 async fn join(site: &Site, store: Store) -> (Arc<Store>, NatsTransport) {
     let (store, member) = (Arc::new(store), site.sender().await);
     let inbox = Inbox::new(store.clone(), "nats");
@@ -139,6 +172,8 @@ struct Store {
     /// Replaces the state before the next read, and keeps only the events that came after the recorded position.
     replica: Mutex<Option<Stored>>,
     is_denied: bool,
+    /// The events with lower numbers are older than the retention.
+    first_unexpired: usize,
     reads: AtomicUsize,
     writes: AtomicUsize,
     lookups: AtomicUsize,
@@ -156,7 +191,7 @@ impl Store {
     }
 
     fn recorded(&self) -> Option<Value> {
-        Some(self.state().positions.get(SUBJECT)?["sequence"].clone())
+        Some(self.state().positions.get(SCOPE)?["sequence"].clone())
     }
 }
 
@@ -185,7 +220,7 @@ impl Receive for Store {
 }
 
 impl InboxMemory for Store {
-    fn positions<'a>(&'a self, _: &'a str) -> BoxFuture<'a, Result<Vec<Value>>> {
+    fn positions<'a>(&'a self, scope: &'a str) -> BoxFuture<'a, Result<Vec<Value>>> {
         self.reads.fetch_add(1, SeqCst);
         let mut replica = self.replica.lock().unwrap();
         if let Some(mut replica) = replica.take() {
@@ -197,18 +232,18 @@ impl InboxMemory for Store {
         Box::pin(std::future::ready(if self.is_denied {
             Err(Error::store("permission denied", None))
         } else {
-            Ok(self.state().positions.values().cloned().collect())
+            Ok(Vec::from_iter(self.state().positions.get(scope).cloned()))
         }))
     }
 
     fn save_position<'a>(
         &'a self,
+        scope: &'a str,
         _: &'a str,
-        name: &'a str,
         position: Value,
     ) -> BoxFuture<'a, Result<()>> {
-        self.writes.fetch_add(1, SeqCst);
-        self.state().positions.insert(name.to_owned(), position);
+        self.writes.fetch_add(usize::from(scope == SCOPE), SeqCst);
+        self.state().positions.insert(scope.to_owned(), position);
         Box::pin(std::future::ready(Ok(())))
     }
 
@@ -216,7 +251,9 @@ impl InboxMemory for Store {
         self.lookups.fetch_add(1, SeqCst);
         let ids = &self.state().ids;
         let presence = |(event, _): &(Envelope, Timestamp)| {
-            if ids.contains(&event.id.to_string()) {
+            if event.id.as_str()[1..].parse::<usize>().unwrap() < self.first_unexpired {
+                Presence::Expired
+            } else if ids.contains(&event.id.to_string()) {
                 Presence::Stored
             } else {
                 Presence::Missing

@@ -5,6 +5,7 @@ use std::fs;
 use std::io::Result;
 use std::path::{Path, PathBuf};
 use std::process::Command;
+use std::time::Duration;
 
 use crate::certificates::Certificates;
 use crate::machine::{Folder, free_port, listens, run};
@@ -169,6 +170,16 @@ impl Kafka {
     /// The proxy that listens at [`Self::proxied_brokers`], for injecting network faults.
     pub fn proxy(&self) -> &Proxy {
         &self.proxy
+    }
+
+    /// Delays each request of new connections to [`Self::proxied_brokers`], through the returned proxy.
+    ///
+    /// # Errors
+    /// When no local port is free.
+    pub fn add_latency(&self, latency: Duration) -> Result<Proxy> {
+        let delaying = Proxy::with_latency(&address(self.ports.behind_proxy), latency)?;
+        self.proxy.redirect(&address(delaying.port()));
+        Ok(delaying)
     }
 
     /// The first log segment of a partition, for tests that damage it.
