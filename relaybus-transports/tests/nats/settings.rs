@@ -109,7 +109,7 @@ async fn a_subject_transform_delivers_or_fails_the_start() {
         .add_stream(
             "NEWS",
             "news",
-            r#""subject_transform":{"dest":"stored.news"}"#,
+            r#""subject_transform":{"src":"news","dest":"stored.news"}"#,
         )
         .unwrap();
     let error = site.refusal(site.options(), &["stored.news"]).await;

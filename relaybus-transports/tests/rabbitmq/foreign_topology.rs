@@ -40,7 +40,11 @@ async fn exchanges_with_the_names_of_the_successor_and_its_lock_are_left_alone()
         };
         declare(ExchangeDeclareOptions::default()).await;
         let _member = listening(rig.options()).await;
-        declare(ExchangeDeclareOptions::default().passive()).await;
+        declare(ExchangeDeclareOptions {
+            passive: true,
+            ..Default::default()
+        })
+        .await;
     }
 }
 
