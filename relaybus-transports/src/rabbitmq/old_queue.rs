@@ -6,7 +6,7 @@
 //! reads the old queue, or binds it again after a gap.
 //!
 //! **The broker reports a queue that is slow to respond as empty and unused.** The member therefore unbinds the old queue,
-//! and leaves it, only on a count that shows a message or the member's own consumer.
+//! and leaves it, only after a count that shows a message or the member's own consumer.
 //!
 //! The old queue is read for as long as it exists, because its retry queues and its other bindings still fill it. That
 //! has its own connection, so that a failure does not requeue the successor's messages.
@@ -127,7 +127,10 @@ impl OldQueue {
         let is_empty: bool = (counts.message_count(), counts.consumer_count()) == (0, 1)
             && within(CHECK_INTERVAL, consumer.next()).await.is_none();
         close_channel(&channel).await;
-        Ok(is_empty.then_some(0))
+        // A queue with a single active consumer counts only that one, which may have been another member.
+        let counts = find_queue(&link.channel().await?, old).await?;
+        let is_unused: bool = (counts.message_count(), counts.consumer_count()) == (0, 0);
+        Ok((is_empty && is_unused).then_some(0))
     }
 }
 

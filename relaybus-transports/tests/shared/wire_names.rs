@@ -7,6 +7,7 @@ use relaybus::catalog::wire_types;
 use relaybus::codec::{JsonEnvelope, body};
 use relaybus::transport::Transport;
 use relaybus::{Envelope, Event, Handler, MemoryStore, RelayBus, Route, catalog, produce};
+use relaybus_testing::InMemoryTransport;
 use serde::{Deserialize, Serialize};
 
 #[derive(Event, Serialize, Deserialize)]
@@ -64,9 +65,10 @@ pub(crate) async fn are_received(
     receiver.stop().await.unwrap();
 }
 
-/// Checks that `build` rejects a receiver whose route keeps it from applying a wire name, unless its codec has the name.
+/// Checks that `build` rejects a receiver whose route keeps it from applying a wire name, unless its codec or
+/// another transport has the name.
 fn are_required(name: &str, transport: impl Fn(JsonEnvelope) -> Arc<dyn Transport>) {
-    let build = |names| {
+    let bus = |names| {
         let codec = JsonEnvelope::typed_by(body("name"))
             .id(body("id"))
             .payload("data");
@@ -76,10 +78,16 @@ fn are_required(name: &str, transport: impl Fn(JsonEnvelope) -> Arc<dyn Transpor
             .receive_from(name, ["parcels"])
             .handler(Handler::new("tracking", async |_: Envelope<Sent>, _| {}))
             .route(Route::to(name, "copies").event::<Sent>())
-            .build()
     };
-    let error = build(Vec::new()).unwrap_err();
+    let error = bus(Vec::new()).build().unwrap_err();
     assert_eq!(error.code(), "RELAYBUS_WIRE_TYPES_UNSUPPORTED");
     assert!(error.to_string().contains("`Parcel was sent`"), "{error}");
-    build(wire_types::<Parcels>()).unwrap();
+    bus(wire_types::<Parcels>()).build().unwrap();
+    let other = Arc::new(InMemoryTransport::new("other"));
+    let route = Route::catalog(produce::<Parcels>(), "other");
+    bus(Vec::new())
+        .transport(other)
+        .route(route)
+        .build()
+        .unwrap();
 }

@@ -95,7 +95,7 @@ pub(crate) fn declare_wire_types(
                 continue;
             }
             Some(Err(why)) => {
-                unread.extend(more.iter().map(|&one| (transport, one, why.to_string())))
+                unread.extend(more.iter().map(|&one| (transport, one, why.to_string())));
             }
             None => {}
         }
