@@ -45,11 +45,7 @@ fn spread_and_paused_keys_are_named(evening: &Evening) {
     );
     publish(evening, "spread", 120);
     until_printed(evening, "relaybus keys", "spread 120 0 billing.invoice#");
-    until_printed(
-        evening,
-        "relaybus status",
-        "has spread its requeue over 1 h",
-    );
+    until_printed(evening, "relaybus status", "its requeue was spread");
 
     evening.sh(0, "relaybus pause search.reindex --key held --yes");
     evening.sh(0, "relaybus pause billing.invoice --key spread --yes");
@@ -84,10 +80,7 @@ fn a_key_is_listed_and_erased() {
     let done: String = evening.sh(0, "relaybus erase c-17 --yes --reason 'ticket 4711'");
     assert!(done.contains("2 events erased"), "{done}");
     let listed: String = evening.sh(0, "relaybus timeline c-17");
-    assert!(
-        listed.contains("billing.invoice  done or removed"),
-        "{listed}"
-    );
+    assert!(listed.contains("billing.invoice  removed"), "{listed}");
     assert_eq!(
         (listed.matches(" erased").count(), listed.contains("dead")),
         (2, false)

@@ -92,6 +92,7 @@ statements! {
         settings;
         upgrade_from_1 = upgrade + first;
         upgrade_from_2 = upgrade;
+        upgrade_to_6;
     }
 }
 
@@ -103,6 +104,7 @@ statements! {
         count_dead;
         count_retries;
         sessions_of_handler;
+        ended_sessions;
         count_heads;
         dead_groups;
         dead_groups_of_handler = dead_groups + of_handler;
@@ -133,6 +135,7 @@ statements! {
         queues;
         record_step;
         records;
+        unfinished_records;
         reports;
         requeue_dead;
         resume;
