@@ -3,9 +3,11 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use relaybus::catalog::wire_types;
 use relaybus::codec::{JsonEnvelope, body};
 use relaybus::transport::Transport;
 use relaybus::{Envelope, Event, Handler, MemoryStore, RelayBus, Route, catalog, produce};
+use relaybus_testing::InMemoryTransport;
 use serde::{Deserialize, Serialize};
 
 #[derive(Event, Serialize, Deserialize)]
@@ -32,6 +34,7 @@ pub(crate) async fn are_received(
     destination: &str,
     transport: impl Fn(JsonEnvelope) -> Arc<dyn Transport>,
 ) {
+    are_required(name, &transport);
     let codec = JsonEnvelope::typed_by(body("name")).id(body("id"));
     let codec = codec.payload("data").build().unwrap();
     let bus = || RelayBus::builder(MemoryStore::new()).transport(transport(codec.clone()));
@@ -60,4 +63,31 @@ pub(crate) async fn are_received(
         sender.stop().await.unwrap();
     }
     receiver.stop().await.unwrap();
+}
+
+/// Checks that `build` rejects a receiver whose route keeps it from applying a wire name, unless its codec or
+/// another transport has the name.
+fn are_required(name: &str, transport: impl Fn(JsonEnvelope) -> Arc<dyn Transport>) {
+    let bus = |names| {
+        let codec = JsonEnvelope::typed_by(body("name"))
+            .id(body("id"))
+            .payload("data");
+        RelayBus::builder(MemoryStore::new())
+            .source("tracking")
+            .transport(transport(codec.wire_types(names).build().unwrap()))
+            .receive_from(name, ["parcels"])
+            .handler(Handler::new("tracking", async |_: Envelope<Sent>, _| {}))
+            .route(Route::to(name, "copies").event::<Sent>())
+    };
+    let error = bus(Vec::new()).build().unwrap_err();
+    assert_eq!(error.code(), "RELAYBUS_WIRE_TYPES_UNSUPPORTED");
+    assert!(error.to_string().contains("`Parcel was sent`"), "{error}");
+    bus(wire_types::<Parcels>()).build().unwrap();
+    let other = Arc::new(InMemoryTransport::new("other"));
+    let route = Route::catalog(produce::<Parcels>(), "other");
+    bus(Vec::new())
+        .transport(other)
+        .route(route)
+        .build()
+        .unwrap();
 }
