@@ -4,6 +4,8 @@
 mod site;
 mod worker;
 
+use std::sync::Mutex;
+
 use serde_json::Value;
 
 use crate::incident_drill::until;
@@ -320,19 +322,25 @@ fn a_browser_can_follow_the_links_of_each_problem_on_every_store() {
     let incidents = INCIDENTS.iter().filter(|one| names.contains(&one.name));
     let incidents = Vec::from_iter(incidents.chain([&HUNG]));
     assert_eq!(incidents.len(), 3);
-    for store in [Store::Sqlite, Store::Postgres, Store::MongoDb] {
-        let site = || Site::new(store, thread.name().unwrap());
-        std::thread::scope(|scope| {
+    let test: &str = thread.name().unwrap();
+    // A hung attempt takes five minutes to count as one, so the incidents run together, but only one browser at a time.
+    let browser: Mutex<()> = Mutex::default();
+    let browse = |site: Site, text: &str| {
+        let _alone = browser.lock();
+        site.browse("links", text);
+    };
+    std::thread::scope(|scope| {
+        for store in [Store::Sqlite, Store::Postgres, Store::MongoDb] {
             for incident in &incidents {
-                scope.spawn(|| {
-                    let mut site: Site = site();
+                scope.spawn(move || {
+                    let mut site = Site::new(store, test);
                     begin(incident, &mut site);
-                    site.browse("links", WORK);
+                    browse(site, WORK);
                 });
             }
-        });
-        let site: Site = site();
-        site.set_an_overdue_timer("trial:acme");
-        site.browse("links", "trial:acme");
-    }
+            let site = Site::new(store, test);
+            site.set_an_overdue_timer("trial:acme");
+            browse(site, "trial:acme");
+        }
+    });
 }
