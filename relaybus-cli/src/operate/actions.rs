@@ -171,7 +171,7 @@ async fn act(
             && !consent.dry_run
         {
             out.show(&plan, text)?;
-            return Err("the key was not erased, because it has unfinished work: to delete that too, pass `--discard`".into());
+            return Err("the key was not erased, because it has unfinished work: to delete that too, pass `--discard`; to spare it, select the other types with `--type`".into());
         }
         text.line("Nothing to do.");
         return out.show(&plan, text).map(|()| Outcome::Found);

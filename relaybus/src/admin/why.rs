@@ -121,14 +121,9 @@ impl Why {
             Self::Done => DONE.into(),
             Self::Removed => REMOVED.into(),
             Self::HandedOver => "The delivery was handed over to another handler".into(),
-            Self::Dead { at, attempts } => {
-                let attempts = counted(Count::Exact((*attempts).into()), "attempt", "attempts");
-                let at = time(*at, now);
-                format!("The delivery was dead-lettered at {at} after {attempts}")
-            }
+            Self::Dead { at, attempts } => dead_lettered(*at, *attempts, now),
             Self::Parked { key, at, attempts } => {
-                let (at, attempts) = (*at, *attempts);
-                let dead = Self::Dead { at, attempts }.sentence(now);
+                let dead: String = dead_lettered(*at, *attempts, now);
                 format!("{dead}, and blocks the key {key} until it is requeued or discarded")
             }
             Self::Running {
@@ -247,6 +242,12 @@ const NOT_ADDRESSED: &str = "The event was stored for other handlers only: the p
     or the handler id is misspelled";
 const LATE: &str = "The delivery is due, and a free worker should already have claimed it: if this persists \
     and the handler's queue makes no progress, it is a bug in relaybus";
+
+fn dead_lettered(at: Timestamp, attempts: u32, now: Timestamp) -> String {
+    let attempts = counted(Count::Exact(attempts.into()), "attempt", "attempts");
+    let at = time(at, now);
+    format!("The delivery was dead-lettered at {at} after {attempts}")
+}
 
 fn rate_limited(limit: &RateLimit, now: Timestamp) -> String {
     let what = match &limit.tenant {

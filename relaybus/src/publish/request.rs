@@ -220,6 +220,7 @@ impl<'a, S: EventStore> Publish<'a, S> {
     }
 
     /// Sets an id that identifies the event whatever its source.
+    #[cfg(feature = "cron")]
     pub(crate) fn global_id(mut self, id: String) -> Self {
         self.settings.is_global_id = true;
         self.id(id)

@@ -104,11 +104,7 @@ async fn change(
                 (vec![Call::new(&sql.run_now, binds)], 0..2)
             }
             Change::GiveUp(delivery, error, parks) => {
-                let give_up = if *parks {
-                    &sql.give_up_parking
-                } else {
-                    &sql.give_up
-                };
+                let give_up = [&sql.give_up, &sql.give_up_parking][usize::from(*parks)];
                 let binds = pending_binds(delivery)
                     .with("now", now.as_micros())
                     .with("error", error)

@@ -26,7 +26,7 @@ use crate::processes::journal;
 
 const KEYS: usize = 4;
 
-async fn sleep(millis: u64) {
+async fn nap(millis: u64) {
     // sleep: the seed chooses when things happen.
     tokio::time::sleep(Duration::from_millis(millis)).await;
 }
@@ -40,7 +40,7 @@ fn worker(store: AnyStore, path: &Path) -> RelayBus {
         let (journal, bus, HookDue { customer, text }) =
             (calls.clone(), publisher.clone(), event.payload);
         async move {
-            sleep(if text.ends_with("slow") { 300 } else { 5 }).await;
+            nap(if text.ends_with("slow") { 300 } else { 5 }).await;
             journal.write(&format_args!("hooks {customer} {text}"));
             match text.rsplit(' ').next() {
                 Some("dead") => Err(Error::non_retryable(text)),
@@ -123,7 +123,7 @@ async fn run(database: &TestDatabase, bus: &RelayBus, seed: u64) {
     let publisher = publish(bus, seed, random.fork(), &begun);
     let eraser = async {
         for index in 0..KEYS {
-            sleep(random.u64(200..900)).await;
+            nap(random.u64(200..900)).await;
             *begun.lock().await = index + 1;
             if random.bool() {
                 drop(std::mem::replace(&mut process, spawn()));
@@ -187,7 +187,7 @@ async fn publish(
             );
         }
         drop(next);
-        sleep(random.u64(20..100)).await;
+        nap(random.u64(20..100)).await;
     }
     expected
 }
