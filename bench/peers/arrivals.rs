@@ -1,5 +1,5 @@
-//! The random arrivals of the headline workload's ordinary phase, with their latencies and claims. The benchmark and
-//! riverqueue both compile this file. It sends no query of its own, so it adds nothing to the database's CPU time.
+//! The random arrivals of the headline workload's ordinary phase, and the latencies and claims of every phase. The
+//! benchmark and the peers both compile this file. It sends no query of its own, so it adds nothing to the database's CPU time.
 
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -56,7 +56,7 @@ impl Arrivals {
             due += gap;
             tokio::time::sleep_until(due.into()).await;
             let order: Order = Order::new(self.first + index, usize::MAX);
-            lock(&UNHANDLED).insert(order.id, Instant::now());
+            record_published(&order);
             tasks.spawn(publish(order));
         }
         while let Some(finished) = tasks.join_next().await {
@@ -85,7 +85,12 @@ impl Arrivals {
     }
 }
 
-/// Records the order's latency, if [`Arrivals::run`] published it.
+/// Records that the order's publisher starts.
+pub(crate) fn record_published(order: &Order) {
+    lock(&UNHANDLED).insert(order.id, Instant::now());
+}
+
+/// Records the order's latency, if it was passed to [`record_published`].
 pub(crate) fn record_handled(order: &Order) {
     if let Some(started) = lock(&UNHANDLED).remove(&order.id) {
         lock(&OBSERVED).latencies.push(started.elapsed());
@@ -97,8 +102,9 @@ pub(crate) fn record_claim() {
     lock(&OBSERVED).claims += 1;
 }
 
-/// Returns what was recorded since the previous call.
+/// Returns what was recorded since the previous call, and forgets the unhandled orders.
 pub(crate) fn take_observed() -> Observed {
+    lock(&UNHANDLED).clear();
     std::mem::take(&mut *lock(&OBSERVED))
 }
 

@@ -7,6 +7,7 @@ use std::time::Instant;
 
 use tokio::task::JoinSet;
 
+use super::arrivals::record_published;
 use super::order::{Order, PUBLISHERS};
 
 type Failure = Box<dyn Error + Send + Sync>;
@@ -62,6 +63,7 @@ where
                         order.webhook = serde_json::from_str(webhooks[number % webhooks.len()])?;
                     }
                 }
+                record_published(&order);
                 let published: F = publish(order);
                 published.await?;
             }

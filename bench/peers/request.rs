@@ -7,10 +7,13 @@
 //! - `fill` inserts the backlog before it prints `ready`, and does nothing afterwards.
 //! - `handle` then handles events until the benchmark ends the process.
 //! - `combined` is like `publish`, but also handles events from before `ready` until the benchmark ends the
-//!   process. Only riverqueue implements it.
+//!   process. It answers a second line with its latencies. obix does not implement it, and Gears implements only it.
+//!
+//! Gears takes the name of its profile in place of `headline`.
 
 use std::error::Error;
 
+use super::arrivals::take_observed;
 use super::publishers::Traffic;
 
 pub(crate) type Failure = Box<dyn Error + Send + Sync>;
@@ -70,4 +73,14 @@ pub(crate) fn wait_for_start() -> Result<(), Failure> {
     println!("ready");
     std::io::stdin().read_line(&mut String::new())?;
     Ok(())
+}
+
+/// Prints the publishers' `seconds`, and the latencies when the benchmark asks for them. The workers keep running.
+#[allow(dead_code, reason = "obix does not run the combined phase")]
+pub(crate) async fn report(seconds: f64) -> Result<(), Failure> {
+    println!("{seconds}");
+    // This blocks only the main thread, on which no worker runs.
+    std::io::stdin().read_line(&mut String::new())?;
+    println!("{}", serde_json::to_string(&take_observed())?);
+    std::future::pending().await
 }

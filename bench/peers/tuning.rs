@@ -23,11 +23,13 @@ pub(crate) const OBIX_BUFFER: Setting = Setting::new("RELAYBUS_BENCH_OBIX_BUFFER
 pub(crate) const OBIX_CACHE: Setting = Setting::new("RELAYBUS_BENCH_OBIX_CACHE_SIZE", 1_000);
 /// The events that one query reads from a backlog.
 pub(crate) const OBIX_PAGE: Setting = Setting::new("RELAYBUS_BENCH_OBIX_PAGE_SIZE", 1_000);
+/// The partitions of the queue. Each has its own order, and its own handler transactions.
+pub(crate) const GEARS_PARTITIONS: Setting = Setting::new("RELAYBUS_BENCH_GEARS_PARTITIONS", 4);
 /// How long a hand-written relay sleeps when it finds no event. The default is riverqueue's poll interval.
 pub(crate) const RELAY_POLL: Setting = Setting::new("RELAYBUS_BENCH_RELAY_POLL_MS", 20);
 
 /// Every setting. A run that overrides one of them does not save its results.
-pub(crate) const ALL: [Setting; 8] = [
+pub(crate) const ALL: [Setting; 9] = [
     RIVERQUEUE_WORKERS,
     RIVERQUEUE_COOLDOWN,
     RIVERQUEUE_POLL,
@@ -35,6 +37,7 @@ pub(crate) const ALL: [Setting; 8] = [
     OBIX_BUFFER,
     OBIX_CACHE,
     OBIX_PAGE,
+    GEARS_PARTITIONS,
     RELAY_POLL,
 ];
 

@@ -176,7 +176,6 @@ impl Started {
     }
 
     /// Sends one line of JSON, and reads one in return.
-    #[cfg(feature = "postgres")]
     pub(crate) fn ask<T: serde::de::DeserializeOwned>(
         &mut self,
         request: &impl Serialize,

@@ -81,6 +81,12 @@ pub(crate) fn run(arguments: &[&str]) -> Outcome {
     {
         command.env(peers::VARIABLE, peers::build_crates(&["obix"])?);
     }
+    if (wants(HEADLINE) || wants("sqlite-headline"))
+        && may_select("CONTENDERS", &["gears"])
+        && may_select("PHASES", &["combined"])
+    {
+        command.env(peers::VARIABLE, peers::build_crates(&["gears"])?);
+    }
     if wants(HEADLINE)
         && may_select("CONTENDERS", &["client-"])
         && may_select("PHASES", &["handle"])

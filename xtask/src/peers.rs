@@ -1,4 +1,4 @@
-//! Builds the peers: the job queues in `bench/peers` that the PostgreSQL benchmarks compare relaybus with. Each has its
+//! Builds the peers: the libraries in `bench/peers` that the benchmarks compare relaybus with. Each has its
 //! own manifest and lock file, and is built into `target/peers`. A peer that fails to build is reported and skipped.
 
 use std::error::Error;

@@ -3,7 +3,8 @@
 use relaybus::BoxError;
 
 use super::tuning::{
-    OBIX_BUFFER, OBIX_CACHE, OBIX_PAGE, RIVERQUEUE_COOLDOWN, RIVERQUEUE_WORKERS, Setting,
+    GEARS_PARTITIONS, OBIX_BUFFER, OBIX_CACHE, OBIX_PAGE, RIVERQUEUE_COOLDOWN, RIVERQUEUE_WORKERS,
+    Setting,
 };
 use super::{Cell, Measurement, Phase, Scenario};
 
@@ -36,6 +37,13 @@ const OBIX: &[Choice] = &[
         (OBIX_PAGE, 5_000),
     ],
 ];
+/// Few partitions share more events in a transaction, and many handle more transactions at once.
+const GEARS: &[Choice] = &[
+    &[(GEARS_PARTITIONS, 1)],
+    &[(GEARS_PARTITIONS, 2)],
+    &[(GEARS_PARTITIONS, 4)],
+    &[(GEARS_PARTITIONS, 8)],
+];
 
 /// Returns the fastest candidate, or no values if the contender has nothing to choose in this cell.
 pub(super) async fn best(
@@ -48,6 +56,7 @@ pub(super) async fn best(
         _ if cell.phase == Phase::Publish || cell.scenario == Scenario::RoundTrips => (&[], 0),
         "riverqueue" => (RIVERQUEUE, cell.events.min(MIN_EVENTS.max(cell.events / 4))),
         "obix" => (OBIX, cell.events),
+        "gears-low-latency" | "gears-high-throughput" => (GEARS, cell.events),
         _ => (&[], 0),
     };
     let mut best: (f64, Choice) = (0.0, &[]);

@@ -16,6 +16,7 @@ pub(crate) mod mongodb;
 #[path = "../../peers/order.rs"]
 pub(crate) mod order;
 pub(crate) mod ordinary;
+pub(crate) mod peer;
 #[path = "../../peers/publishers.rs"]
 mod publishers;
 pub(crate) mod settings;
@@ -24,10 +25,13 @@ pub(crate) mod sqlite;
 #[path = "../../peers/tuning.rs"]
 pub(crate) mod tuning;
 
+use std::time::Duration;
+
 use relaybus::BoxError;
 
 use crate::effort::{Effort, Watch, rate_and_cpu, speedups};
 use crate::figures::{Figure, Outcome, alternating};
+use arrivals::Observed;
 use calibration::Choice;
 use drain::TotalsReader;
 pub(crate) use publishers::Traffic;
@@ -42,6 +46,8 @@ const BASELINES: &[&str] = &[
     "riverqueue",
     "riverqueue-defaults",
     "obix",
+    "gears-low-latency",
+    "gears-high-throughput",
     "hand-written",
     "hand-written-locked",
     "hand-written-single",
@@ -247,6 +253,17 @@ impl Measurement {
             details: Vec::new(),
         }
     }
+
+    /// Adds the p50 and p99 of `latencies` to the details, unless there are none.
+    pub(crate) fn add_latencies(&mut self, mut latencies: Vec<Duration>) {
+        latencies.sort();
+        for (name, percent) in [("p50", 50_usize), ("p99", 99)] {
+            if let Some(index) = (latencies.len() * percent).div_ceil(100).checked_sub(1) {
+                let milliseconds: f64 = latencies[index].as_secs_f64() * 1e3;
+                self.details.push(Figure::new(name, milliseconds, "ms"));
+            }
+        }
+    }
 }
 
 /// Measures how long concurrent publishers take to call `publish` for each of the cell's orders.
@@ -305,11 +322,12 @@ pub(crate) async fn compare<K: Copy>(
             let mut measured: Measurement = measure(series.kind, series.cell)
                 .await
                 .map_err(|error| format!("{name}: {error}"))?;
+            let observed: Observed = arrivals::take_observed();
+            measured.add_latencies(observed.latencies);
             if series.names.contender.starts_with("relaybus")
                 && matches!(series.cell.phase, Phase::Handle | Phase::Combined)
             {
-                let claims: usize = arrivals::take_observed().claims;
-                measured.details.push(series.cell.claims(claims));
+                measured.details.push(series.cell.claims(observed.claims));
             }
             println!(
                 "round {}, {name}: {} events in {:.2} s",

@@ -8,7 +8,6 @@ use super::arrivals::{Arrivals, Observed};
 use super::order::Order;
 use super::{Cell, Measurement, WARM_UP_BURST};
 use crate::effort::{Effort, ProcessCpu};
-use crate::figures::Figure;
 
 const BURST_PER_SECOND: u32 = 200;
 
@@ -40,7 +39,7 @@ where
     run(burst).await?;
     run(steady).await?;
     let (cpu_before, started): (f64, Instant) = (database_cpu(), Instant::now());
-    let mut observed: Observed = run(arrivals).await?;
+    let observed: Observed = run(arrivals).await?;
     let effort = Effort {
         wall: started.elapsed().as_secs_f64() * 1e6,
         cpu: database_cpu() - cpu_before,
@@ -49,12 +48,7 @@ where
     let mut measured = Measurement::new(effort, None);
     measured.details.push(cell.database_cpu(effort.cpu));
     measured.details.push(cell.claims(observed.claims));
-    observed.latencies.sort();
-    for (name, percent) in [("p50", 50_usize), ("p99", 99)] {
-        let rank: usize = (observed.latencies.len() * percent).div_ceil(100);
-        let milliseconds: f64 = observed.latencies[rank - 1].as_secs_f64() * 1e3;
-        measured.details.push(Figure::new(name, milliseconds, "ms"));
-    }
+    measured.add_latencies(observed.latencies);
     Ok(measured)
 }
 

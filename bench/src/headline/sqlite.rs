@@ -1,4 +1,4 @@
-//! The group `sqlite-headline`: relaybus and a hand-written outbox, both in WAL mode with
+//! The group `sqlite-headline`: relaybus, Gears and a hand-written outbox, all in WAL mode with
 //! `synchronous = FULL`.
 
 use std::collections::BTreeMap;
@@ -15,6 +15,7 @@ use super::Scenario::{Detached, DetachedSlowSyncs, HotKey, PerSecond, SlowSyncs,
 use super::bus::{self, HandlerForm, OrderPlaced};
 use super::drain::{self, TotalsReader};
 use super::order::{Order, Total, totals};
+use super::peer::{self, GEARS_HIGH_THROUGHPUT, GEARS_LOW_LATENCY, Peer};
 use super::settings::Settings;
 use super::tuning::RELAY_POLL;
 use super::{
@@ -41,6 +42,7 @@ enum Kind {
     Relaybus(HandlerForm),
     /// With the number of events per transaction of its relay.
     HandWritten(usize),
+    Peer(Peer),
 }
 
 /// In the order of measurement, which puts a contender next to its main baseline.
@@ -62,6 +64,22 @@ const CONTENDERS: &[&Contender<Kind>] = &[
         ordinary: &[(PerSecond(20), 120)],
     },
     &Contender {
+        name: "gears-high-throughput",
+        kind: Kind::Peer(GEARS_HIGH_THROUGHPUT),
+        publish: &[],
+        handle: &[],
+        combined: &[(Unique, 4_000)],
+        ordinary: &[],
+    },
+    &Contender {
+        name: "gears-low-latency",
+        kind: Kind::Peer(GEARS_LOW_LATENCY),
+        publish: &[],
+        handle: &[],
+        combined: &[(Unique, 4_000)],
+        ordinary: &[],
+    },
+    &Contender {
         name: "hand-written",
         kind: Kind::HandWritten(RELAY_BATCH),
         publish: PUBLISH,
@@ -74,7 +92,7 @@ const CONTENDERS: &[&Contender<Kind>] = &[
         kind: Kind::Relaybus(HandlerForm::Shared),
         publish: &[],
         handle: &[(Unique, 15_000), (HotKey, 15_000)],
-        combined: &[],
+        combined: &[(Unique, 4_000)],
         ordinary: &[],
     },
     &Contender {
@@ -89,7 +107,10 @@ const CONTENDERS: &[&Contender<Kind>] = &[
 
 /// Runs the group.
 pub(crate) fn run(settings: &Settings) -> Outcome {
-    runtime()?.block_on(compare(CONTENDERS, settings, measure))
+    let mut contenders: Vec<&Contender<Kind>> = CONTENDERS.to_vec();
+    contenders
+        .retain(|one| !matches!(one.kind, Kind::Peer(peer) if !peer::program(peer.name).exists()));
+    runtime()?.block_on(compare(&contenders, settings, measure))
 }
 
 async fn measure(kind: Kind, cell: Cell) -> Result<Measurement, BoxError> {
@@ -110,6 +131,11 @@ async fn measure(kind: Kind, cell: Cell) -> Result<Measurement, BoxError> {
             measured
         }
         Kind::HandWritten(batch) => hand_written(&path, batch, &mut reader, cell).await?,
+        Kind::Peer(peer) => {
+            let url: String = format!("sqlite://{}", path.display());
+            let mut service = peer.start(&url, "combined", cell)?;
+            peer::time_combined(&mut service, &mut reader, cell).await?
+        }
     };
     if cell.phase != Phase::Publish {
         drain::verify(&mut reader, cell).await?;

@@ -25,9 +25,6 @@ use crate::runtime::runtime;
 use report::Report;
 use server::Server;
 
-/// The variable with the folder of the programs that were built from `bench/peers`.
-const PEERS_VARIABLE: &str = "RELAYBUS_BENCH_PEERS";
-
 /// The groups, in the order in which they run.
 pub(crate) const GROUPS: &[&str] = &[
     "postgres-headline",

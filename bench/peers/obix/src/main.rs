@@ -1,6 +1,9 @@
 //! The headline workload on obix: one subscriber collects a batch of events, and commits one bulk upsert
 //! together with its checkpoint.
 
+#[allow(dead_code, reason = "this peer reports no latencies")]
+#[path = "../../arrivals.rs"]
+mod arrivals;
 #[path = "../../order.rs"]
 mod order;
 #[path = "../../publishers.rs"]

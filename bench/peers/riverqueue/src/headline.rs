@@ -9,7 +9,7 @@ use riverqueue::{
 use serde::{Deserialize, Serialize};
 
 use crate::order::Order;
-use crate::request::{Failure, Mode, POOL_SIZE, Request, wait_for_start};
+use crate::request::{Failure, Mode, POOL_SIZE, Request, report, wait_for_start};
 use crate::tuning::{
     RIVERQUEUE_COOLDOWN, RIVERQUEUE_POLL, RIVERQUEUE_WORKERS,
 };
@@ -38,8 +38,7 @@ pub(crate) async fn run() -> Result<(), Failure> {
             let publish = move |order: Order| publish(client.clone(), pool.clone(), order);
             let seconds: f64 =
                 publishers::run(request.events, request.keys, request.traffic, publish).await?;
-            println!("{seconds}");
-            std::future::pending().await
+            report(seconds).await
         }
         Mode::Fill => {
             for orders in Order::batches(request.events, request.keys) {

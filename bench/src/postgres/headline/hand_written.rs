@@ -11,7 +11,9 @@ use super::statements;
 use super::testbed::Testbed;
 use crate::headline::order::Order;
 use crate::headline::tuning::RELAY_POLL;
-use crate::headline::{Cell, Measurement, Phase, RELAY_BATCH, time_effects, time_publishers};
+use crate::headline::{
+    Cell, Measurement, Phase, RELAY_BATCH, arrivals, time_effects, time_publishers,
+};
 
 const TABLE: &str = "CREATE TABLE outbox \
     (relay integer NOT NULL, id bigserial, payload jsonb NOT NULL, PRIMARY KEY (relay, id))";
@@ -111,6 +113,7 @@ async fn publish_and_handle(pool: PgPool, order: Order) -> Result<(), BoxError> 
     publish(pool.clone(), order.clone(), KeyLock::None, i32::MAX).await?;
     let mut tx = pool.begin().await?;
     statements::add_one(&order, &mut tx).await?;
+    arrivals::record_handled(&order);
     let delete = sqlx::query("DELETE FROM outbox WHERE relay = $1").bind(order.id as i32);
     delete.execute(&mut *tx).await?;
     Ok(tx.commit().await?)
@@ -179,6 +182,7 @@ async fn handle_separately(connection: &mut PgConnection, relay: i32) -> Result<
     let events: Vec<(i64, Order)> = oldest(connection, relay, PREFETCH).await?;
     for (id, order) in &events {
         statements::add_one(order, connection).await?;
+        arrivals::record_handled(order);
         let complete: String =
             format!("DELETE FROM outbox WHERE relay = {relay} AND id = {id}; COMMIT; BEGIN");
         connection

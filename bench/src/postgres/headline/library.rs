@@ -135,7 +135,9 @@ async fn add_single(event: &OrderPlaced, tx: &mut PgConnection) -> Result<(), sq
 
 #[consumer(OrderPlaced, id = "postgres.totals.shared", transactional, batch = 100)]
 async fn add_shared(event: &OrderPlaced, tx: &mut PgConnection) -> Result<(), sqlx::Error> {
-    statements::add_one(&event.order, tx).await
+    statements::add_one(&event.order, tx).await?;
+    arrivals::record_handled(&event.order);
+    Ok(())
 }
 
 #[consumer(OrderPlaced, id = "postgres.totals.batch", transactional, batch = 100)]

@@ -1,4 +1,4 @@
-//! The group `postgres-headline`: relaybus, two other libraries, a hand-written outbox with and without a
+//! The group `postgres-headline`: relaybus, three other libraries, a hand-written outbox with and without a
 //! lock per key, and three upper limits, all with fsync on.
 
 #[cfg(feature = "clients")]
@@ -25,6 +25,7 @@ use crate::headline::Scenario::{
 };
 use crate::headline::bus::HandlerForm;
 use crate::headline::link::Link;
+use crate::headline::peer::{GEARS_HIGH_THROUGHPUT, GEARS_LOW_LATENCY, Peer, program};
 use crate::headline::settings::Settings;
 use crate::headline::{Cell, Contender, Measurement, Phase, Scenario, compare, order};
 use hand_written::{KeyLock, Strategy};
@@ -54,8 +55,8 @@ enum Kind {
     /// relaybus with its transactions on another client.
     #[cfg(feature = "clients")]
     Client(clients::Client),
-    /// The program of this name, built from `bench/peers`.
-    Peer(&'static str),
+    /// A program from `bench/peers`.
+    Peer(Peer),
     /// This many hand-written relays.
     Relays(i32, Strategy),
     /// Hand-written publishers that handle their own events, without a claim or an order.
@@ -74,7 +75,7 @@ impl Kind {
     /// The program from `bench/peers` that the contender needs.
     fn peer(self) -> Option<&'static str> {
         match self {
-            Self::Peer(name) => Some(name),
+            Self::Peer(peer) => Some(peer.name),
             Self::Riverqueue => Some("riverqueue"),
             _ => None,
         }
@@ -101,7 +102,10 @@ const CONTENDERS: &[Contender<Kind>] = &[
     },
     Contender {
         name: "riverqueue",
-        kind: Kind::Peer("riverqueue"),
+        kind: Kind::Peer(Peer {
+            name: "riverqueue",
+            command: "headline",
+        }),
         publish: &[(Unique, HEADLINE), (UniqueLatency, 2_000), (HotKey, 1_500)],
         handle: &[
             (Unique, HEADLINE),
@@ -134,6 +138,14 @@ const CONTENDERS: &[Contender<Kind>] = &[
         ],
         combined: &[(Unique, 4_000), (UniqueLatency, 1_500), WEBHOOKS],
         ordinary: &[AT_20, AT_200, POOLED],
+    },
+    Contender {
+        name: "gears-low-latency",
+        kind: Kind::Peer(GEARS_LOW_LATENCY),
+        publish: &[],
+        handle: &[],
+        combined: &[(Unique, 4_000)],
+        ordinary: &[],
     },
     Contender {
         name: "relaybus-listen-url",
@@ -205,6 +217,14 @@ const CONTENDERS: &[Contender<Kind>] = &[
         ordinary: &[],
     },
     Contender {
+        name: "gears-high-throughput",
+        kind: Kind::Peer(GEARS_HIGH_THROUGHPUT),
+        publish: &[],
+        handle: &[],
+        combined: &[(Unique, 4_000)],
+        ordinary: &[],
+    },
+    Contender {
         name: "relaybus-shared",
         kind: Kind::Relaybus(HandlerForm::Shared),
         publish: &[],
@@ -214,7 +234,7 @@ const CONTENDERS: &[Contender<Kind>] = &[
             (HotKey, 4_000),
             (RoundTrips, 5_000),
         ],
-        combined: &[],
+        combined: &[(Unique, 4_000)],
         ordinary: &[],
     },
     Contender {
@@ -234,7 +254,10 @@ const CONTENDERS: &[Contender<Kind>] = &[
     },
     Contender {
         name: "obix",
-        kind: Kind::Peer("obix"),
+        kind: Kind::Peer(Peer {
+            name: "obix",
+            command: "headline",
+        }),
         publish: &[(Unique, HEADLINE)],
         handle: &[
             (Unique, HEADLINE),
@@ -298,12 +321,20 @@ const TARGETS: &[(&str, Goal)] = &[
         Goal::AtLeast(1.45),
     ),
     (
+        "unique-keys, combined: relaybus / gears-low-latency",
+        Goal::AtLeast(1.15),
+    ),
+    (
+        "unique-keys, combined: relaybus-shared / gears-high-throughput",
+        Goal::AtLeast(1.1),
+    ),
+    (
         "unique-keys, combined: relaybus / limit-inline",
         Goal::AtLeast(0.85),
     ),
     (
         "unique-keys-unanalyzed, handle: relaybus-batch / obix",
-        Goal::AtLeast(0.6),
+        Goal::AtLeast(0.8),
     ),
     (
         "unique-keys-latency, combined: relaybus, round trips",
@@ -315,7 +346,7 @@ const TARGETS: &[(&str, Goal)] = &[
     ),
     (
         "unique-keys, publish: relaybus / hand-written",
-        Goal::AtLeast(0.7),
+        Goal::AtLeast(0.8),
     ),
     (
         "unique-keys, handle: relaybus / riverqueue",
@@ -369,7 +400,7 @@ pub(crate) async fn run(server: &mut Server, settings: &Settings) -> Result<Repo
     let mut contenders: Vec<&Contender<Kind>> = Vec::new();
     for contender in CONTENDERS {
         match contender.kind.peer() {
-            Some(program) if !peer::program(program).exists() => {
+            Some(name) if !program(name).exists() => {
                 let name: &str = contender.name;
                 report.note(&format!("{name} was not built, so it is left out."));
             }
@@ -440,7 +471,7 @@ async fn measure(server: &Server, kind: Kind, mut cell: Cell) -> Result<Measurem
         Kind::SuppliedPool => library::measure_supplied(&mut testbed).await?,
         #[cfg(feature = "clients")]
         Kind::Client(client) => clients::measure(&mut testbed, client).await?,
-        Kind::Peer(name) => peer::measure(&mut testbed, name).await?,
+        Kind::Peer(peer) => peer::measure(&mut testbed, peer).await?,
         Kind::Relays(relays, strategy) => {
             hand_written::measure(&mut testbed, relays, strategy).await?
         }

@@ -10,11 +10,11 @@ use relaybus_stores::PostgresStore;
 use sqlx::postgres::PgConnectOptions;
 
 use super::testbed::{DATABASE, Testbed};
-use super::{Kind, library, peer, statements};
+use super::{Kind, library, statements};
 use crate::headline::arrivals::{Arrivals, Observed};
 use crate::headline::bus::{self, HandlerForm, OrderPlaced};
 use crate::headline::order::Order;
-use crate::headline::{Cell, Measurement, Scenario, ordinary};
+use crate::headline::{Cell, Measurement, Scenario, ordinary, peer};
 use crate::processes::Started;
 
 /// `server_round_robin = 0` restores PgBouncer's default, which the tests' pooler changes.

@@ -10,7 +10,7 @@ use super::bus::HANDLERS_VARIABLE;
 use super::load::{Handled, Load, WORKERS_VARIABLE};
 use super::testbed::Testbed;
 use super::{Window, latency_ms};
-use crate::postgres::PEERS_VARIABLE;
+use crate::headline::peer;
 use crate::postgres::report::{Goal, Plot, Report};
 use crate::processes::{PROCESS, Started};
 
@@ -86,7 +86,7 @@ pub(crate) async fn run(percent: usize) -> Result<Report, BoxError> {
 fn command(contender: &str) -> Result<Command, BoxError> {
     let (program, arguments): (PathBuf, &[&str]) = match contender {
         PEER => (
-            PathBuf::from(std::env::var(PEERS_VARIABLE)?).join(PEER),
+            PathBuf::from(std::env::var(peer::VARIABLE)?).join(PEER),
             &["sustained"],
         ),
         _ => (std::env::current_exe()?, &[PROCESS, "pg-sustained"]),

@@ -136,7 +136,7 @@ async fn measure(name: &'static str, setup: Setup, percent: usize) -> Result<Ser
 fn start(name: &str, setup: Setup, url: &str) -> Result<Started, BoxError> {
     match setup {
         Setup::Peer => {
-            let folder: PathBuf = std::env::var(super::PEERS_VARIABLE)?.into();
+            let folder: PathBuf = std::env::var(crate::headline::peer::VARIABLE)?.into();
             let mut command: Command = Command::new(folder.join(name));
             command.args(["sustained", url]);
             Started::of(command)
