@@ -196,6 +196,7 @@ async fn round(budgets: &mut Budgets) -> bool {
     store.parts().backend.close().await.unwrap();
     rows(&mut watch, &schema.name, budgets).await;
     main_job(budgets).await;
+    ordinary_traffic(budgets).await;
     busy_pool(budgets).await;
     one_key_per_event(budgets, "one key per event", PostgresStore::with_options).await;
     one_key_per_event(budgets, "supplied pool", supplied).await;
@@ -255,6 +256,31 @@ async fn main_job(budgets: &mut Budgets) {
         }
         bus.stop().await.unwrap();
     }
+}
+
+/// Counts needless statements of a service that handles its own events, one at a time.
+async fn ordinary_traffic(budgets: &mut Budgets) {
+    let (schema, proxy) = (Schema::new(), Proxy::start(options()).await);
+    let (_, totals) = totals::bus(schema.builder().build().unwrap(), totals::Form::Single).await;
+    let store = PostgresStore::with_options(proxy.options()).schema(&schema.name);
+    let bus = RelayBus::builder(store.build().unwrap()).provide_shared(totals);
+    let bus = bus.handlers(handlers![totals::single]).build().unwrap();
+    bus.start().await.unwrap();
+    bus.until_idle().await.unwrap();
+    let before: proxy::Counts = proxy.counts();
+    for row in 0..5 {
+        let key = Some(row.to_string());
+        let event = totals::Added { key, row };
+        let publish =
+            bus.transaction::<_, relaybus::Error>(async |tx| bus.publish(tx, event).await);
+        publish.await.unwrap();
+        // sleep: lets the store return its connections to the pool.
+        tokio::time::sleep(Duration::from_millis(50)).await;
+    }
+    let sent: proxy::Counts = proxy.counts().since(&before);
+    bus.stop().await.unwrap();
+    budgets.check("ordinary: notifications", sent.notifications as f64);
+    budgets.check("ordinary: session settings", sent.session_settings as f64);
 }
 
 /// Counts a commit and the `BEGIN` of a transaction that was waiting for its connection, in a nearly full pool.

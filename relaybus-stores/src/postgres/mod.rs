@@ -366,7 +366,7 @@ impl PostgresStore {
     /// Stopping the bus closes the pool, unless you supplied it through [`with_pool`](Self::with_pool).
     #[must_use]
     pub fn pool(&self) -> &PgPool {
-        self.db.connections.pool()
+        self.db.connections.lend_pool()
     }
 
     /// Returns the name of the schema that contains the store's tables.

@@ -9,9 +9,17 @@
 //! - *At the commit, the lane has no owner or is being given away.* No worker is woken. The next owner scans the lane,
 //!   because registering it wakes that owner.
 //! - *The session has given the lane away.* It is woken needlessly, which costs one empty claim.
+//!
+//! On PostgreSQL, a publisher notifies no other process for lanes that are registered here, because a lane has one owner.
+//! If that registration was outdated, the notification follows when the session finds out:
+//!
+//! - *The session has given the lane away, or another worker has taken it.* Registering returns the lost lanes.
+//! - *The session's call fails, so it may have been taken over.* [`Listener::doubt`] returns all its lanes, and they do
+//!   not count until it registers them again.
 
 mod targets;
 
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, Weak};
 
 use relaybus::registry::HandlerId;
@@ -36,6 +44,8 @@ pub(crate) struct Listener {
     waker: SessionWaker,
     /// For each handler of the session: its id, the hash of that id, and the lanes that the session claims from.
     lanes: Mutex<Vec<(HandlerId, u32, LaneSet)>>,
+    /// Whether no call of the session has failed since it registered the lanes.
+    is_current: AtomicBool,
 }
 
 impl Listeners {
@@ -43,6 +53,7 @@ impl Listeners {
         let listener = Arc::new(Listener {
             waker: request.waker.clone()?,
             lanes: Mutex::default(),
+            is_current: AtomicBool::new(false),
         });
         let mut sessions = lock(&self.sessions);
         sessions.retain(|session| session.strong_count() > 0);
@@ -94,6 +105,21 @@ impl Listeners {
         lanes
     }
 
+    /// Whether this process's sessions own all of `targets`, so that no other process could claim their deliveries.
+    #[cfg(feature = "postgres")]
+    pub(crate) fn own(&self, targets: &WakeTargets) -> bool {
+        let mut sessions = self.sessions();
+        sessions.retain(|session| session.is_current.load(Ordering::SeqCst));
+        targets.is_owned(|handler, mut left| {
+            for session in &sessions {
+                if let Some((.., own)) = lock(&session.lanes).iter().find(|one| one.1 == handler) {
+                    left = left.without(*own);
+                }
+            }
+            left.is_empty()
+        })
+    }
+
     fn sessions(&self) -> Vec<Arc<Listener>> {
         Vec::from_iter(lock(&self.sessions).iter().filter_map(Weak::upgrade))
     }
@@ -102,10 +128,12 @@ impl Listeners {
 impl Listener {
     /// Registers the lanes that the session claims from, and wakes the session for each handler that has gained a lane.
     /// Every call must pass the handlers in the same order, because their previous lanes are looked up by position.
+    /// Returns the lanes that the session has lost.
     pub(crate) fn register_lanes<'a>(
         &self,
         owned: impl Iterator<Item = (&'a HandlerId, &'a LaneSet)>,
-    ) {
+    ) -> WakeTargets {
+        let mut lost = WakeTargets::default();
         let mut listed = lock(&self.lanes);
         for (index, (handler, lanes)) in owned.enumerate() {
             if index == listed.len() {
@@ -116,6 +144,21 @@ impl Listener {
             if before != *lanes && !lanes.without(before).is_empty() {
                 self.waker.wake(handler);
             }
+            lost.add_lanes(listed[index].1, before.without(*lanes));
         }
+        self.is_current.store(true, Ordering::SeqCst);
+        lost
+    }
+
+    /// Records that the session may have lost its lanes. Returns them, unless they were in doubt already.
+    #[cfg(feature = "postgres")]
+    pub(crate) fn doubt(&self) -> WakeTargets {
+        let mut doubted = WakeTargets::default();
+        if self.is_current.swap(false, Ordering::SeqCst) {
+            for (_, hash, lanes) in lock(&self.lanes).iter() {
+                doubted.add_lanes(*hash, *lanes);
+            }
+        }
+        doubted
     }
 }

@@ -47,6 +47,13 @@ impl WakeTargets {
             || (self.handlers.binary_search(&handler).is_ok() && !self.lanes.and(lanes).is_empty())
     }
 
+    pub(super) fn add_lanes(&mut self, handler: u32, lanes: LaneSet) {
+        if !lanes.is_empty() {
+            lanes.lanes().for_each(|lane| self.lanes.add(lane));
+            self.add_handler(handler);
+        }
+    }
+
     fn add_handler(&mut self, hash: u32) {
         match self.handlers.binary_search(&hash) {
             Ok(_) => {}
@@ -82,6 +89,11 @@ impl WakeTargets {
 
     pub(crate) fn is_empty(&self) -> bool {
         !self.is_everything && self.handlers.is_empty()
+    }
+
+    /// Whether `owns` accepts the lanes for each handler's hash.
+    pub(super) fn is_owned(&self, owns: impl Fn(u32, LaneSet) -> bool) -> bool {
+        !self.is_everything && self.handlers.iter().all(|&hash| owns(hash, self.lanes))
     }
 
     /// Adds the handlers and the lane of a new event's deliveries.

@@ -23,6 +23,9 @@ pub struct Counts {
     /// Commits after which the store checked whether the database has become read-only. Each check adds three
     /// statements.
     pub freeze_checks: u64,
+    /// Notifications that the store sent after its commits.
+    pub notifications: u64,
+    pub session_settings: u64,
 }
 
 impl Counts {
@@ -33,6 +36,8 @@ impl Counts {
             parsed: self.parsed - before.parsed,
             answered: self.answered - before.answered,
             freeze_checks: self.freeze_checks - before.freeze_checks,
+            notifications: self.notifications - before.notifications,
+            session_settings: self.session_settings - before.session_settings,
         }
     }
 }
@@ -45,6 +50,8 @@ struct Shared {
     parsed: AtomicU64,
     answered: AtomicU64,
     freeze_checks: AtomicU64,
+    notifications: AtomicU64,
+    session_settings: AtomicU64,
     /// Counts down to the request whose response and connection are lost. 0 disables the fault.
     lose_at: AtomicU64,
     /// Counts down to the request that is lost, with its connection, before it reaches the server. 0 disables the
@@ -113,6 +120,8 @@ impl Proxy {
             parsed: read(&self.shared.parsed),
             answered: read(&self.shared.answered),
             freeze_checks: read(&self.shared.freeze_checks),
+            notifications: read(&self.shared.notifications),
+            session_settings: read(&self.shared.session_settings),
         }
     }
 
@@ -202,6 +211,12 @@ async fn requests(
                     let text = String::from_utf8_lossy(&message[5..message.len() - 1]);
                     if text.contains("COMMIT; BEGIN; SET default_transaction_read_only") {
                         shared.freeze_checks.fetch_add(1, Ordering::SeqCst);
+                    }
+                    for (counter, word) in [
+                        (&shared.notifications, "pg_notify("),
+                        (&shared.session_settings, "SET SESSION "),
+                    ] {
+                        counter.fetch_add(text.matches(word).count() as u64, Ordering::SeqCst);
                     }
                     let further = text.trim_end_matches([';', ' ']).matches(';').count();
                     shared.further.fetch_add(further as u64, Ordering::SeqCst);

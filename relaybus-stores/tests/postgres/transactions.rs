@@ -320,6 +320,10 @@ async fn transactions_use_tcp_keepalives_to_detect_a_lost_client() {
         let mut tx = own.begin(&TransactionOptions::default()).await.unwrap();
         assert_eq!(setting(tx.connection(), "tcp_keepalives_idle").await, "10");
         tx.commit().await.unwrap();
+        sqlx::raw_sql("RESET ALL")
+            .execute(own.pool())
+            .await
+            .unwrap();
     }
     own.parts().backend.close().await.unwrap();
     let pool = sqlx::postgres::PgPoolOptions::new().max_connections(1);

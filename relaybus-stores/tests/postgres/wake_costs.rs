@@ -164,6 +164,63 @@ mod fleet {
     }
 
     #[tokio::test]
+    async fn a_publishing_worker_notifies_only_for_lanes_that_it_has_given_away() {
+        let schema = Schema::new();
+        let store = || schema.builder().build().unwrap();
+        let publisher = store();
+        let mut fleet = Fleet::start(vec![publisher.clone()], 1).await;
+        let mut listener = PgListener::connect(&url()).await.unwrap();
+        let channel = format!("{}.relaybus_deliveries", schema.name);
+        listener.listen(&channel).await.unwrap();
+        fleet.trickle(&publisher, 3).await;
+        fleet.join(store()).await;
+        fleet.sweep(1).await;
+        fleet.sweep(0).await;
+        let first = tokio::time::timeout(Duration::from_secs(60), listener.recv()).await;
+        let first = first.unwrap().unwrap();
+        let (_, lanes) = first.payload().split_once(':').unwrap();
+        assert_eq!(lanes.len(), 2 * 128, "{lanes}");
+        fleet.sweep(1).await;
+        fleet.trickle(&publisher, 20).await;
+        fleet.stop().await;
+    }
+
+    #[tokio::test]
+    async fn a_publishing_worker_that_has_been_taken_over_wakes_its_successor() {
+        let schema = Schema::new();
+        let store = || schema.builder().build().unwrap();
+        let publisher = store();
+        let mut fleet = Fleet::start(vec![publisher.clone()], 1).await;
+        fleet.trickle(&publisher, 1).await;
+        let take_over = format!(
+            "DELETE FROM {0}.relaybus_sessions; UPDATE {0}.relaybus_handlers SET owners = decode(repeat('00', 256), 'hex')",
+            schema.name
+        );
+        let mut connection = connect().await;
+        connection.execute(AssertSqlSafe(take_over)).await.unwrap();
+        fleet.join(store()).await;
+        fleet.trickle(&publisher, 1).await;
+        fleet.stop().await;
+    }
+
+    #[tokio::test]
+    async fn a_worker_notifies_for_the_handlers_that_it_does_not_run() {
+        let schema = Schema::new();
+        let store = || schema.builder().build().unwrap();
+        let publisher = store();
+        let local = Fleet::start(vec![publisher.clone()], 1).await;
+        // This worker gets the lanes of `h1` only, because the first one never sweeps again.
+        let remote = Fleet::start(vec![store()], 2).await;
+        for _ in 0..3 {
+            let event = due_now([next_event().to(&["h0", "h1"])]);
+            let publish = async { publisher.parts().outbox.append_alone(&event).await.unwrap() };
+            remote.handles(1, publish).await;
+        }
+        local.stop().await;
+        remote.stop().await;
+    }
+
+    #[tokio::test]
     async fn each_publish_for_a_different_handler_in_a_transaction_sends_a_notification() {
         let schema = Schema::new();
         let store = schema.builder().build().unwrap();

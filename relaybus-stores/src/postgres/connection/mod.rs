@@ -34,6 +34,7 @@ mod tls;
 pub(super) mod values;
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use sqlx::PgPool;
@@ -65,6 +66,7 @@ pub(crate) struct Connections {
     /// The connection pool for transactions, which is either supplied by the application or owned by the store.
     pool: PgPool,
     owns_pool: bool,
+    is_pool_lent: AtomicBool,
     login: CurrentOptions,
     /// The connection pool for the store's internal statements that belong to no session.
     internal_pool: PgPool,
@@ -96,6 +98,7 @@ impl Connections {
             admin_query_permits: Arc::new(Semaphore::new(INTERNAL_CONNECTIONS as usize / 2)),
             address: address_of(&login.options()),
             waiting_since: WaitingSince::default(),
+            is_pool_lent: AtomicBool::new(false),
             has_listen_url,
             pool,
             owns_pool,
@@ -107,6 +110,16 @@ impl Connections {
 
     pub(crate) fn pool(&self) -> &PgPool {
         &self.pool
+    }
+
+    /// Returns the pool for the application's own queries, which may reset the settings of its connections.
+    pub(crate) fn lend_pool(&self) -> &PgPool {
+        self.is_pool_lent.store(true, Ordering::SeqCst);
+        &self.pool
+    }
+
+    pub(crate) fn is_pool_lent(&self) -> bool {
+        self.is_pool_lent.load(Ordering::SeqCst)
     }
 
     pub(crate) fn owns_pool(&self) -> bool {

@@ -37,7 +37,7 @@ const TRIM_INTERVAL: Duration = Duration::from_secs(3);
 
 /// With these TCP keepalives, the server detects a lost client after 19 seconds, before that worker's lease has
 /// expired.
-const KEEPALIVES: [&str; 3] = [
+pub(crate) const KEEPALIVES: [&str; 3] = [
     "tcp_keepalives_idle = 10",
     "tcp_keepalives_interval = 3",
     "tcp_keepalives_count = 3",

@@ -213,11 +213,13 @@ impl Transactions {
             // Close the connection, which may be silent.
             drop(pooled.release());
         }
-        let text = format!(
-            "BEGIN{}; {text}",
-            self.db.connections.liveness_settings("SESSION")
-        );
-        self.begin_on_pool(text, true).await
+        // A new connection gets these settings, but the application's `RESET ALL` would remove them.
+        let liveness = match self.db.connections.is_pool_lent() {
+            true => self.db.connections.liveness_settings("SESSION"),
+            false => String::new(),
+        };
+        self.begin_on_pool(format!("BEGIN{liveness}; {text}"), true)
+            .await
     }
 
     async fn begin_on_pool(

@@ -8,7 +8,7 @@
 //!
 //! A `NOTIFY` inside a publishing transaction serializes all publishers on one server-wide lock. So when the store
 //! commits a transaction itself, it notifies after the commit, on a dedicated connection, at most once per
-//! [`NOTIFY_INTERVAL`].
+//! [`NOTIFY_INTERVAL`]. It sends nothing for lanes that its own sessions own (see `waking`).
 //!
 //! The store cannot observe the commit of a transaction that the application manages. There the `NOTIFY` has to be part
 //! of the transaction. To keep the server-wide lock from slowing all commits, only some of these transactions include
@@ -27,6 +27,7 @@ pub(super) mod liveness_lock;
 mod repeats;
 
 use std::hash::{BuildHasher as _, RandomState};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
@@ -71,6 +72,8 @@ struct Remote {
     sending: Arc<Sending>,
     sender: Mutex<Option<AbortOnDrop>>,
     allowance: Mutex<Allowance>,
+    /// Until the first commit, no notification can be owed, so a pure worker opens no connection to send one.
+    has_committed: AtomicBool,
 }
 
 /// The handlers and lanes that the next notification will wake.
@@ -116,6 +119,7 @@ impl Wakeups {
             }),
             sender: Mutex::default(),
             allowance: Mutex::new(Allowance::new(instant())),
+            has_committed: AtomicBool::new(false),
         });
         let (listen_task, starting) = (Mutex::default(), tokio::sync::Mutex::default());
         Self {
@@ -168,6 +172,19 @@ impl Wakeups {
         }
         self.listeners.wake(targets);
         if let Some(remote) = &self.remote {
+            remote.has_committed.store(true, Ordering::SeqCst);
+            if !self.listeners.own(targets) {
+                self.notify_others(targets);
+            }
+        }
+    }
+
+    /// Wakes other processes for lanes that this process does not own, or may no longer own.
+    pub(super) fn notify_others(&self, targets: &WakeTargets) {
+        if let Some(remote) = &self.remote
+            && !targets.is_empty()
+            && remote.has_committed.load(Ordering::SeqCst)
+        {
             remote.pending().committed.add(targets);
             Self::wake_sender(remote);
         }

@@ -128,7 +128,8 @@ impl Sessions {
         }
         if let Some(listener) = &session.listener {
             let owned = session.handlers.iter();
-            listener.register_lanes(owned.map(|own| (&own.name, own.lanes.active())));
+            let lost = listener.register_lanes(owned.map(|own| (&own.name, own.lanes.active())));
+            self.db.wakeups.notify_others(&lost);
             turn.wakes_by_name = self.db.wakeups.receives_notifications();
         }
         Ok(turn)

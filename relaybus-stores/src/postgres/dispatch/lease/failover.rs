@@ -62,6 +62,9 @@ impl Sessions {
         if matches!(result, Err(Error::SessionLost)) {
             self.db.wakeups.liveness_lock().closed();
         }
+        if let (Err(_), Some(listener)) = (&result, &session.listener) {
+            self.db.wakeups.notify_others(&listener.doubt());
+        }
         result
     }
 
