@@ -19,6 +19,7 @@ impl Backend for Assembly {
         capabilities.scheduling = self.db.options.scheduling;
         capabilities.timers = self.db.options.timers;
         capabilities.rejects_stray_writes = true;
+        capabilities.shares_commits = true;
         capabilities.several_processes = true;
         capabilities.completion_history = self.db.sql.history();
         capabilities.reports_commits = self.db.wakeups.can_watch();

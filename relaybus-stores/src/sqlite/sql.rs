@@ -64,6 +64,8 @@ statements! {
         open_session;
         orphans;
         mark_followers;
+        first_savepoint = savepoint;
+        next_savepoint = savepoint + release;
         paused;
         purge_candidates;
         purge_dead;
@@ -73,6 +75,7 @@ statements! {
         rows_of_session;
         sessions_of_another_clock;
         undo_batch;
+        undo_call;
         unjoined;
         write_lock;
     }

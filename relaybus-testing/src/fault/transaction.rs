@@ -3,6 +3,7 @@
 use std::any::{Any, TypeId};
 use std::future::pending;
 
+use futures_util::future::BoxFuture;
 use relaybus::Result;
 use relaybus::store::{CommitError, Database, Family, HandleOf, StoreTransaction};
 
@@ -86,8 +87,16 @@ impl<T: StoreTransaction> StoreTransaction for FaultyTransaction<T> {
         self.inner.lend(wanted)
     }
 
-    fn __until_lost(&self) -> Option<futures_util::future::BoxFuture<'static, relaybus::Error>> {
+    fn __until_lost(&self) -> Option<BoxFuture<'static, relaybus::Error>> {
         self.inner.__until_lost()
+    }
+
+    fn __savepoint(&mut self) -> BoxFuture<'_, Result<bool>> {
+        self.inner.__savepoint()
+    }
+
+    fn __undo_call(&mut self) -> BoxFuture<'_, bool> {
+        self.inner.__undo_call()
     }
 
     fn __is_rolled_back(&self) -> bool {

@@ -168,6 +168,14 @@ impl StoreTransaction for AnyTransaction {
         self.0.until_lost()
     }
 
+    fn __savepoint(&mut self) -> BoxFuture<'_, Result<bool>> {
+        self.0.savepoint()
+    }
+
+    fn __undo_call(&mut self) -> BoxFuture<'_, bool> {
+        self.0.undo_call()
+    }
+
     fn __is_rolled_back(&self) -> bool {
         self.0.is_rolled_back()
     }
@@ -195,6 +203,8 @@ trait DynTransaction: Any + Send {
     fn lend(&mut self, wanted: TypeId) -> Option<&mut (dyn Any + Send)>;
     fn is_lost(&self) -> bool;
     fn until_lost(&self) -> Option<BoxFuture<'static, Error>>;
+    fn savepoint(&mut self) -> BoxFuture<'_, Result<bool>>;
+    fn undo_call(&mut self) -> BoxFuture<'_, bool>;
     fn is_rolled_back(&self) -> bool;
     fn contended_keys(&self) -> Vec<u64>;
     fn check_open_boxed(&mut self) -> BoxFuture<'_, Result<()>>;
@@ -222,6 +232,14 @@ impl<T: StoreTransaction> DynTransaction for T {
 
     fn until_lost(&self) -> Option<BoxFuture<'static, Error>> {
         self.__until_lost()
+    }
+
+    fn savepoint(&mut self) -> BoxFuture<'_, Result<bool>> {
+        self.__savepoint()
+    }
+
+    fn undo_call(&mut self) -> BoxFuture<'_, bool> {
+        self.__undo_call()
     }
 
     fn is_rolled_back(&self) -> bool {

@@ -220,6 +220,9 @@ pub struct Capabilities {
     pub rejects_stray_writes: bool,
     /// After [`StoreTransaction::protect_writes`], the application cannot commit the earlier writes by itself.
     pub protects_shared_writes: bool,
+    /// Not public API. Waiting deliveries share a commit by default. This needs a single writer, `rejects_stray_writes` and savepoints.
+    #[doc(hidden)]
+    pub shares_commits: bool,
     /// A sentence that the bus adds to its error when a handler takes a transaction type that the store does not
     /// provide.
     pub handle_advice: Option<&'static str>,

@@ -139,6 +139,19 @@ pub trait StoreTransaction: Send + Sized + 'static {
         false
     }
 
+    /// Not public API. Sets a savepoint after a handler's call. Returns whether another call may follow, which must not notice
+    /// more of this one than its writes. Fails if a call that followed a savepoint must be undone.
+    #[doc(hidden)]
+    fn __savepoint(&mut self) -> BoxFuture<'_, Result<bool>> {
+        Box::pin(async { Ok(false) })
+    }
+
+    /// Not public API. Rolls back to the latest savepoint. Returns false if the whole transaction must be rolled back.
+    #[doc(hidden)]
+    fn __undo_call(&mut self) -> BoxFuture<'_, bool> {
+        Box::pin(async { false })
+    }
+
     /// Returns the store's own numbers for the keys over which a publish has conflicted with other transactions. If the bus
     /// runs the transaction again, it passes them in [`TransactionOptions::contended_keys`].
     ///

@@ -12,6 +12,14 @@
 //!   afterwards: see `pool`.
 //! - *The future that completes a delivery in the transaction is dropped midway.* The transaction can then only be
 //!   rolled back.
+//!
+//! Several calls of a handler can share a commit, with a savepoint between them. Invariant: a call notices nothing of the earlier
+//! ones but their writes, and cannot undo those unnoticed.
+//! - *A call changes the connection or the schema, or defers foreign keys.* No call follows it.
+//! - *A call reads through `SqliteStore::reader`,* which does not see the earlier calls' writes. No call follows it, and it is undone
+//!   unless it was the first.
+//! - *A call ends the transaction, or rolls back past the savepoint.* Releasing the savepoint then fails.
+//! - *A call times out during a long statement.* The statement is interrupted. If it was a write, SQLite ends the transaction.
 
 pub(super) mod statement_cache;
 pub(super) mod transaction_pool;
@@ -21,7 +29,9 @@ use std::fmt;
 use std::ops::{Deref, DerefMut};
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 
+use futures_util::future::BoxFuture;
 use relaybus::store::{
     CommitError, Database, Family, HandleOf, Lends, StoreTransaction, TransactionOptions, Watchers,
 };
@@ -30,7 +40,7 @@ use sqlx::SqlitePool;
 use sqlx::pool::PoolConnection;
 use sqlx::sqlite::SqliteConnection;
 
-use self::statement_cache::StatementCaches;
+use self::statement_cache::{StatementCaches, version_in};
 use self::transaction_pool::{StoreConnection, TransactionPool};
 use super::connection::call::{Call, run};
 use super::connection::fair_lock::{Role, WritePermit};
@@ -109,6 +119,7 @@ pub struct SqliteTransaction {
     /// The schema version that the connection's cached statements match.
     schema_version: Option<i64>,
     state: State,
+    has_savepoint: bool,
     commit_guard: CommitGuard,
     path: Arc<PathBuf>,
     database: Database,
@@ -191,11 +202,13 @@ impl Transactions {
         let failed = |error| self.db.connections.error("open a transaction", error);
         let (transaction, schema_version) = self.pool.begin().await.map_err(failed)?;
         permit.has_begun();
+        self.pool.has_read_outside.store(false, Relaxed);
         self.db.wakeups.own_commits().began();
         let mut begun = SqliteTransaction {
             transaction,
             schema_version,
             state: State::Open,
+            has_savepoint: false,
             commit_guard: self.pool.hooks.began(),
             transactions: Arc::clone(&self.pool),
             path: Arc::clone(self.db.connections.path()),
@@ -326,6 +339,36 @@ impl StoreTransaction for SqliteTransaction {
         None
     }
 
+    fn __savepoint(&mut self) -> BoxFuture<'_, Result<bool>> {
+        Box::pin(async {
+            let pool: &TransactionPool = &self.transactions;
+            if pool.has_read_outside.load(Relaxed) || self.commit_guard.may_be_rolled_back() {
+                return Err(Error::store("the call must run alone", None));
+            }
+            let statement = &pool.savepoints[usize::from(self.has_savepoint)];
+            let outcomes = run(
+                &mut self.transaction,
+                Call::new(statement, Binds::default()),
+            )
+            .await
+            .map_err(|error| store_error(&self.path, "use a transaction", error))?;
+            self.has_savepoint = true;
+            let version: Option<i64> = outcomes
+                .last()
+                .map(std::slice::from_ref)
+                .and_then(version_in);
+            Ok(pool.is_unchanged(&outcomes) && version.is_some() && version == self.schema_version)
+        })
+    }
+
+    fn __undo_call(&mut self) -> BoxFuture<'_, bool> {
+        Box::pin(async {
+            let call: Call = Call::new(&self.transactions.undo_call, Binds::default());
+            let undone = run(&mut self.transaction, call);
+            self.commit_guard.interrupting(undone).await.is_ok()
+        })
+    }
+
     async fn check_open(&mut self) -> Result<()> {
         if self.state != State::Open {
             return Err(self.unusable());
@@ -353,6 +396,9 @@ async fn roll_back(mut transaction: StoreConnection) {
 
 impl Transactions {
     pub(crate) async fn reader(&self) -> Result<PoolConnection<sqlx::Sqlite>> {
+        if self.db.connections.database().is_around() {
+            self.pool.has_read_outside.store(true, Relaxed);
+        }
         let failed = |error| self.db.connections.error("open a connection", error);
         let mut reader = self.application_readers.acquire().await.map_err(failed)?;
         let refresh = self.statement_caches.refresh(&mut reader, &self.db.sql);

@@ -11,6 +11,7 @@
 //! when the connection is dropped.
 
 use std::ops::Deref;
+use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex, OnceLock};
 
 use sqlx::sqlite::SqliteConnectOptions;
@@ -35,6 +36,11 @@ pub(crate) struct TransactionPool {
     pub(crate) pool: SqlitePool,
     pub(super) hooks: Arc<Hooks>,
     pub(super) checked_commit: Statement,
+    /// The statements for a shared commit's first savepoint, and for each later one.
+    pub(super) savepoints: [Statement; 2],
+    pub(super) undo_call: Statement,
+    /// Whether code in the open transaction has borrowed a read-only connection.
+    pub(super) has_read_outside: AtomicBool,
     begin: Statement,
     first_state: Arc<OnceLock<String>>,
     kept: Mutex<Option<Kept>>,
@@ -51,6 +57,9 @@ impl TransactionPool {
             pool: pool::transactions(options, state, Arc::clone(&first_state), Arc::clone(&hooks)),
             hooks,
             checked_commit: sql.fixed.checked_commit.clone(),
+            savepoints: [&sql.fixed.first_savepoint, &sql.fixed.next_savepoint].map(Clone::clone),
+            undo_call: sql.fixed.undo_call.clone(),
+            has_read_outside: AtomicBool::new(false),
             begin: sql.fixed.begin_with_version.clone(),
             first_state,
             kept: Mutex::default(),
@@ -78,14 +87,18 @@ impl TransactionPool {
         version: Option<i64>,
         outcomes: &[Outcome],
     ) {
-        let is_reusable: bool = connection.is_in_transaction()
-            && state_in(outcomes).is_some_and(|state| self.first_state.get() == Some(&state));
+        let is_reusable: bool = connection.is_in_transaction() && self.is_unchanged(outcomes);
         let mut kept = lock(&self.kept);
         if is_reusable && !self.pool.is_closed() {
             *kept = Handle::try_current()
                 .ok()
                 .map(|runtime| (connection, version, runtime));
         }
+    }
+
+    /// Whether the fingerprint in `outcomes` is that of a new connection.
+    pub(super) fn is_unchanged(&self, outcomes: &[Outcome]) -> bool {
+        state_in(outcomes).is_some_and(|state| self.first_state.get() == Some(&state))
     }
 
     /// Rejects further transactions at once. The future ends when all connections are closed.
