@@ -82,7 +82,7 @@
 //!
 //! # Disk syncs
 //!
-//! With `Durability::Full`, an event with a transactional handler costs two syncs: one for the publisher's commit, and one for
+//! With `Durability::Full`, an event with a transactional handler costs up to two syncs: one for the publisher's commit, and one for
 //! the handler's. Its claim needs none. If a power failure undoes that claim, it undoes the handler's writes too, and the
 //! delivery runs again without counting an attempt. The claim for any other handler costs a third sync, which many deliveries
 //! share during a backlog. Concurrent `publish_detached` calls of one store share a commit and its sync, up to 64 at a time.
@@ -90,6 +90,21 @@
 //! delivery completions stay consistent.
 //!
 //! On macOS, checkpoints flush the drive's cache with `F_FULLFSYNC`. So do commits, unless you choose `Durability::Normal`.
+//!
+//! # Shared commits
+//!
+//! Up to 64 waiting deliveries of a transactional handler share a commit and its sync, with a savepoint between their calls.
+//! `relaybus::docs::sqlite` has the main rules. In addition:
+//!
+//! - Only a delivery's first claim shares. A crash counts no attempt for it, unless the worker held no other delivery.
+//! - A call's writes commit only after the later calls of its transaction, so a slow call delays them. Observers learn of each
+//!   attempt's start before its call, and of its end after the commit.
+//! - No call follows one that changes the schema or one of the settings above, leaves a temporary table, defers foreign keys or uses
+//!   `reader`. A call that uses `reader` after others is undone, and repeated in its own transaction.
+//! - A timeout during a long write statement ends the transaction, so the earlier calls are repeated.
+//! - A repeated call belongs to the same attempt, so `redelivered` stays `false`.
+//! - Deferred foreign keys are checked once, for all calls together.
+//! - The handler is reported as running one call at a time.
 //!
 //! # Files
 //!

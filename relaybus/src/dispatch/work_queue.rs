@@ -54,6 +54,8 @@ struct State {
     /// The work in seats, the other work that goes first, and then the rest of what was claimed ahead.
     lines: [VecDeque<Work>; 3],
     handlers: Vec<Counts>,
+    /// The seats of all handlers together.
+    seats: usize,
     submitted: u64,
 }
 
@@ -75,7 +77,7 @@ impl State {
         let counts: &mut Counts = &mut self.handlers[work.handler];
         counts.waiting += 1;
         counts.unpromised += 1;
-        if counts.free_seats > 0 {
+        if counts.free_seats > 0 && self.lines[0].len() < self.seats {
             counts.free_seats -= 1;
             return self.lines[0].push_back(work);
         }
@@ -83,15 +85,17 @@ impl State {
         line.insert(line.partition_point(|one| one.number < work.number), work);
     }
 
-    /// Removes the first wanted work. Its handler's next work gets its seat.
+    /// Removes the first wanted work. Other work gets its seat.
     fn take(&mut self, is_wanted: impl Fn(usize, &Counts) -> bool) -> Option<Work> {
         let [seated, others @ ..] = &mut self.lines;
         let is_wanted = |work: &Work| is_wanted(work.handler, &self.handlers[work.handler]);
         let work: Work = match remove_first(std::slice::from_mut(seated), is_wanted) {
             Some(work) => {
-                match remove_first(others, |next| next.handler == work.handler) {
-                    Some(next) => seated.push_back(next),
-                    None => self.handlers[work.handler].free_seats += 1,
+                self.handlers[work.handler].free_seats += 1;
+                let may_sit = |next: &Work| self.handlers[next.handler].free_seats > 0;
+                if let Some(next) = remove_first(others, may_sit) {
+                    self.handlers[next.handler].free_seats -= 1;
+                    seated.push_back(next);
                 }
                 work
             }
@@ -115,9 +119,10 @@ impl Counts {
 }
 
 impl WorkQueue {
-    /// `limits` has the most slots that each handler may occupy, and its seats.
-    pub(super) fn new(limits: impl Iterator<Item = (usize, usize)>) -> Self {
+    /// `limits` has the most slots and seats that each handler may occupy.
+    pub(super) fn new(seats: usize, limits: impl Iterator<Item = (usize, usize)>) -> Self {
         let queue: Self = Self::default();
+        lock(&queue.state).seats = seats;
         lock(&queue.state)
             .handlers
             .extend(limits.map(|(room, free_seats)| Counts {

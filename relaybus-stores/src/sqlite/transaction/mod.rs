@@ -342,7 +342,9 @@ impl StoreTransaction for SqliteTransaction {
     fn __savepoint(&mut self) -> BoxFuture<'_, Result<bool>> {
         Box::pin(async {
             let pool: &TransactionPool = &self.transactions;
-            if pool.has_read_outside.load(Relaxed) || self.commit_guard.may_be_rolled_back() {
+            let may_have_ended: bool =
+                !self.has_savepoint && self.commit_guard.may_be_rolled_back();
+            if may_have_ended || pool.has_read_outside.load(Relaxed) {
                 return Err(Error::store("the call must run alone", None));
             }
             let statement = &pool.savepoints[usize::from(self.has_savepoint)];
