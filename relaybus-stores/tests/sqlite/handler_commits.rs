@@ -1,5 +1,6 @@
 //! Waiting deliveries of a transactional handler share a commit by default, but not their failures.
 
+use std::marker::PhantomData;
 use std::process::Command;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering::SeqCst};
 use std::sync::{Arc, Mutex};
@@ -13,7 +14,7 @@ use relaybus::event::{OrderingKey, Priority};
 use relaybus::observe::{HandlerFinished, Observer};
 use relaybus::store::{DeliveryQuery, EventStore, Intercepted, Interceptor, Part};
 use relaybus::{
-    BoxError, DispatcherOptions, Envelope, Error, Event, Handler, RelayBus, RetryPolicy,
+    BoxError, DispatcherOptions, Envelope, Error, Event, EventBatch, Handler, RelayBus, RetryPolicy,
 };
 use relaybus_servers::{ChildProcess, wait};
 use relaybus_stores::SqliteStore;
@@ -34,13 +35,36 @@ const TABLES: &str =
     CREATE TABLE children (parent REFERENCES parents DEFERRABLE INITIALLY DEFERRED)";
 
 #[derive(Event, serde::Serialize, serde::Deserialize)]
-#[event("job.v1", key = key, priority = priority)]
+#[event("job.v1", key = key)]
 struct Job {
     key: String,
     name: String,
     /// What the handler does after its write: see `Probe::handle`.
     does: String,
+}
+
+/// A job without an ordering key. It has a high priority if it is named `urgent`.
+#[derive(Event, serde::Serialize, serde::Deserialize)]
+#[event("ticket.v1", priority = priority)]
+struct Ticket {
+    job: Job,
     priority: Priority,
+}
+
+impl From<Job> for Ticket {
+    fn from(job: Job) -> Self {
+        let priority: Priority = match job.name.as_str() {
+            "urgent" => Priority::High,
+            _ => Priority::Normal,
+        };
+        Self { job, priority }
+    }
+}
+
+impl From<Ticket> for Job {
+    fn from(ticket: Ticket) -> Self {
+        ticket.job
+    }
 }
 
 /// The key of `a1` is `a`.
@@ -49,7 +73,6 @@ fn job(name: &str, does: &str) -> Job {
         key: name.trim_end_matches(char::is_numeric).to_owned(),
         name: name.to_owned(),
         does: does.to_owned(),
-        priority: Priority::Normal,
     }
 }
 
@@ -164,7 +187,8 @@ impl Probe {
 
 type Store = Intercepted<SqliteStore, Probe>;
 
-struct Rig {
+struct Rig<E = Job> {
+    _event: PhantomData<E>,
     _folder: TempDir,
     probe: Arc<Probe>,
     bus: RelayBus<Store>,
@@ -184,12 +208,15 @@ async fn probe(path: &std::path::Path, slowdown: u32) -> Arc<Probe> {
     })
 }
 
-fn builder(probe: &Arc<Probe>, options: fn(Handler) -> Handler) -> RelayBusBuilder<Store> {
+fn builder<E: Event + Into<Job>>(
+    probe: &Arc<Probe>,
+    options: fn(Handler) -> Handler,
+) -> RelayBusBuilder<Store> {
     let called: Arc<Probe> = probe.clone();
-    let handler = Handler::transactional("h", move |event: Envelope<Job>, tx, _| {
+    let handler = Handler::transactional("h", move |event: Envelope<E>, tx, _| {
         let probe: Arc<Probe> = called.clone();
         Box::pin(async move {
-            let handled = probe.handle(event.payload, tx.connection()?).await;
+            let handled = probe.handle(event.payload.into(), tx.connection()?).await;
             handled.map_err(|source| match source.downcast::<Error>() {
                 Ok(error) => *error,
                 Err(source) => Error::Handler { source },
@@ -213,15 +240,16 @@ fn builder(probe: &Arc<Probe>, options: fn(Handler) -> Handler) -> RelayBusBuild
     .handler(options(handler))
 }
 
-impl Rig {
+impl<E: Event + From<Job> + Into<Job>> Rig<E> {
     async fn new(slowdown: u32, options: fn(Handler) -> Handler) -> Self {
         let folder: TempDir = tempfile::tempdir().unwrap();
         let probe: Arc<Probe> = probe(&folder.path().join("bus.db"), slowdown).await;
         probe.store.setup().await.unwrap();
         execute(probe.store.path(), TABLES.to_owned()).await;
         Self {
+            _event: PhantomData,
             _folder: folder,
-            bus: builder(&probe, options).build().unwrap(),
+            bus: builder::<E>(&probe, options).build().unwrap(),
             probe,
         }
     }
@@ -251,7 +279,8 @@ impl Rig {
     }
 
     async fn publish(&self, jobs: Vec<Job>) {
-        self.bus.publish_all_detached(jobs).await.unwrap();
+        let events: EventBatch = jobs.into_iter().map(E::from).collect();
+        self.bus.publish_all_detached(events).await.unwrap();
     }
 
     async fn until_handled(&self, count: usize) {
@@ -426,16 +455,11 @@ async fn a_pause_stops_a_waiting_event() {
 
 #[tokio::test]
 async fn an_urgent_event_overtakes_those_that_were_claimed_ahead() {
-    let rig: Rig = Rig::warm().await;
+    let rig: Rig<Ticket> = Rig::warm().await;
     let gate = rig.probe.gate.lock().await;
     rig.publish(many_keys("k", 60)).await;
     rig.until_claimed(60).await;
-    let priority: Priority = Priority::High;
-    rig.publish(vec![Job {
-        priority,
-        ..job("urgent", "")
-    }])
-    .await;
+    rig.publish(jobs("urgent")).await;
     rig.until_claimed(61).await;
     drop(gate);
     rig.until_handled(101).await;
@@ -460,7 +484,7 @@ async fn a_handler_keeps_up_with_eight_publishers() {
     join_all((0..8).map(async |publisher| {
         for job in many_keys(&format!("p{publisher}-"), 60) {
             let mut tx = rig.bus.begin().await.unwrap();
-            rig.bus.publish(&mut tx, job).await.unwrap();
+            rig.bus.publish(tx.store_transaction(), job).await.unwrap();
             tx.commit().await.unwrap();
         }
     }))
@@ -486,7 +510,7 @@ async fn a_backlog_takes_few_commits() {
 #[tokio::test]
 async fn a_worker() {
     if let Some(file) = std::env::var_os(FILE) {
-        let bus = builder(&probe(file.as_ref(), 10_000).await, |same| same).build();
+        let bus = builder::<Job>(&probe(file.as_ref(), 10_000).await, |same| same).build();
         bus.unwrap().drain().await.unwrap();
     }
 }
