@@ -342,9 +342,7 @@ impl StoreTransaction for SqliteTransaction {
     fn __savepoint(&mut self) -> BoxFuture<'_, Result<bool>> {
         Box::pin(async {
             let pool: &TransactionPool = &self.transactions;
-            let may_have_ended: bool =
-                !self.has_savepoint && self.commit_guard.may_be_rolled_back();
-            if may_have_ended || pool.has_read_outside.load(Relaxed) {
+            if pool.has_read_outside.load(Relaxed) {
                 return Err(Error::store("the call must run alone", None));
             }
             let statement = &pool.savepoints[usize::from(self.has_savepoint)];
@@ -354,7 +352,12 @@ impl StoreTransaction for SqliteTransaction {
             )
             .await
             .map_err(|error| store_error(&self.path, "use a transaction", error))?;
-            self.has_savepoint = true;
+            // After the first call, no `RELEASE` has shown that the transaction is still open.
+            if !std::mem::replace(&mut self.has_savepoint, true)
+                && self.commit_guard.may_be_rolled_back()
+            {
+                return Ok(false);
+            }
             let version: Option<i64> = outcomes
                 .last()
                 .map(std::slice::from_ref)
