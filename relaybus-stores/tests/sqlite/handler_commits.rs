@@ -431,6 +431,30 @@ async fn a_rate_limit_stops_the_rest_of_each_run() {
 }
 
 #[tokio::test]
+async fn calls_through_middleware_share_a_commit() {
+    let rig: Rig = Rig::new(10_000, |same| same).await;
+    let all: Vec<Job> = vec![job("a", ""), job("b", ""), job("c", "fail"), job("d", "")];
+    rig.publish(all).await;
+    let layer = tower::layer::util::Identity::new();
+    let bus = builder::<Job>(&rig.probe, |same| same).layer(layer).build();
+    bus.unwrap().drain().await.unwrap();
+    assert_eq!(rig.probe.calls(), "a b c | d");
+    assert_eq!(rig.probe.effects().await, "a b d");
+}
+
+#[tokio::test]
+async fn a_shutdown_that_cancels_a_call_commits_the_earlier_ones() {
+    let rig: Rig = Rig::new(1_000, |same| same).await;
+    let all: Vec<Job> = vec![job("a", ""), job("b", ""), job("c", "hang")];
+    rig.publish(all).await;
+    rig.bus.start().await.unwrap();
+    wait::until("the third call", async || rig.probe.count() == 3).await;
+    drop(rig.bus.stop_within(Duration::from_secs(2)).await);
+    wait::until("the commit", async || rig.probe.effects().await == "a b").await;
+    assert_eq!(rig.probe.calls(), "a b c");
+}
+
+#[tokio::test]
 async fn a_pause_stops_a_waiting_event() {
     let rig: Rig = Rig::warm().await;
     let gate = rig.probe.gate.lock().await;
