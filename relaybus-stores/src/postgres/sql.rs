@@ -270,7 +270,7 @@ statements! {
         page_parked;
         page_dead;
         page_dead_in_order;
-        chain;
+        chains = chains + each;
         dead_groups;
         count_dead;
         count_retries;
@@ -339,6 +339,7 @@ statements! {
         put_timer;
         take_timers;
         list_timers;
+        search_timers;
         page_unannounced;
         mark_announced;
         lock_dead;

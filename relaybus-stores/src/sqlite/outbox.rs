@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use relaybus::clock::Timestamp;
 use relaybus::store::operate::Answer;
-use relaybus::store::timers::{StoredTimer, TimerQuery};
+use relaybus::store::timers::{StoredTimer, TimerFound, TimerQuery, TimerWrite};
 use relaybus::store::{
     AppendBatch, Appended, Lease, LeaseState, Outbox, SessionRequest, Settled, Settlement,
     StoreSession, StoreTransaction, TransactionOptions, Turn, TurnRequest, WakeUp, WatchGuard,
@@ -43,6 +43,10 @@ impl Outbox for Assembly {
             transaction.commit().await?;
             Ok(appended)
         })
+    }
+
+    fn put_timer_alone<'a>(&'a self, timer: &'a TimerWrite<'a>) -> Answer<'a, Option<TimerFound>> {
+        Box::pin(self.publisher.put_timer_alone(timer))
     }
 
     fn open_session<'a>(

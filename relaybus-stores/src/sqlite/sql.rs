@@ -54,6 +54,7 @@ statements! {
         fence_session;
         is_alive;
         is_alive_first = is_alive + first;
+        join_keys;
         large;
         late;
         load_schema;
@@ -67,7 +68,7 @@ statements! {
         paused;
         purge_candidates;
         purge_dead;
-        purge_event;
+        purge_events;
         purge_old_dead;
         purge_skip_recent;
         rows_of_session;
@@ -176,6 +177,7 @@ statements! {
     Timers {
         list_timers;
         put_timer;
+        search_timers;
         take_timers;
     }
 }
@@ -202,16 +204,13 @@ impl CallPosition {
         }
     }
 
-    pub(super) fn begins(self) -> bool {
-        matches!(self, Self::Whole | Self::First)
-    }
-
     /// Returns how many times (0 or 1) a call at this position includes the optional sections `begin` and `commit` of
     /// its SQL template.
     pub(super) fn parts(self) -> [Part; 2] {
+        let begins = matches!(self, Self::Whole | Self::First);
         let commits = matches!(self, Self::Whole | Self::Last);
         [
-            ("begin", usize::from(self.begins())),
+            ("begin", usize::from(begins)),
             ("commit", usize::from(commits)),
         ]
     }

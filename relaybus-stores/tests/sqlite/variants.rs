@@ -74,11 +74,6 @@ const EXAMPLES: [(&str, &str, &[Part]); 19] = [
         "bury",
         &[("begin", 1), ("keys", 1), ("parks", 1), ("commit", 1)],
     ),
-    (
-        "join_key",
-        "join_key",
-        &[("begin", 1), ("keys", 1), ("commit", 1)],
-    ),
     ("free", "free", &[("rows", 2)]),
     ("free_own", "free", &[("own", 1), ("rows", 2)]),
     ("reorder", "reorder", &[("keys", 2)]),

@@ -124,10 +124,11 @@ impl Admin {
         let listings = paused.filter_map(|Pause { target, .. }| {
             Some(Listing::Key(target.handler.clone(), target.key.clone()?))
         });
+        let mut firsts: Vec<Delivery> = Vec::new();
         for listing in Vec::from_iter(listings.take(COMPARED)) {
-            let first: Vec<Delivery> = store.page(&listing, None, 1).await?.items;
-            all.extend(self.held_by(first).await?);
+            firsts.extend(store.page(&listing, None, 1).await?.items);
         }
+        all.extend(self.held_by(firsts).await?);
         for queue in store.queues(Counting::Any, now).await? {
             if is_asked(&queue.handler) {
                 all.extend(self.held_by(self.heads_not_due(&queue, now).await?).await?);
@@ -151,9 +152,9 @@ impl Admin {
             .retain(|one| one.attempts == 0 && one.key.clone().is_some_and(|key| keys.insert(key)));
         // Some stores list the blocking deliveries first, and others those that wait behind them.
         sample.sort_by_key(|one| one.due_at <= now);
+        sample.truncate(WORST);
         let mut heads: Vec<Delivery> = Vec::new();
-        for one in sample.iter().take(WORST) {
-            let chain: Option<Chain> = store.chain(one).await?;
+        for chain in store.chains(&sample).await? {
             let head = chain.filter(|chain| !(chain.ahead + chain.behind).is_zero());
             heads.extend(head.map(|chain| chain.first));
         }
@@ -233,8 +234,9 @@ impl Admin {
     async fn held_by(&self, mut failing: Vec<Delivery>) -> Result<Vec<HeldKey>> {
         self.redact(&mut failing).await?;
         let mut items = Vec::new();
-        for first in failing {
-            if let Some(chain) = self.store().chain(&first).await?
+        let chains: Vec<Option<Chain>> = self.store().chains(&failing).await?;
+        for (first, chain) in failing.into_iter().zip(chains) {
+            if let Some(chain) = chain
                 && chain.first.id == first.id
                 && let Some(key) = first.key.clone()
             {

@@ -16,7 +16,7 @@ use crate::event::OrderingKey;
 use crate::handler_id::HandlerId;
 use crate::store::operate::bodies::{EVENTS_AT_ONCE, with_body};
 use crate::store::operate::{Count, Delivery, StoredEvent};
-use crate::store::{DEFAULT_PAGE, DeliveryStatus, is_erased};
+use crate::store::{DeliveryStatus, is_erased};
 
 /// How long one call spends scanning.
 const BUDGET: Duration = Duration::from_millis(500);
@@ -124,14 +124,9 @@ impl Admin {
         let mut cursor: String = after.unwrap_or(IN_TIMERS).to_owned();
         loop {
             timeline.next = if let Some(after) = cursor.strip_prefix(IN_TIMERS) {
-                let page = self
-                    .timers(Some(after).filter(|text| !text.is_empty()), DEFAULT_PAGE)
-                    .await?;
-                timeline.timers.extend(
-                    page.items
-                        .into_iter()
-                        .filter(|one| one.key.as_ref() == Some(key)),
-                );
+                let after: Option<&str> = Some(after).filter(|text| !text.is_empty());
+                let page = self.timers_of_key(key, after).await?;
+                timeline.timers.extend(page.items);
                 Some(page.next.map_or_else(
                     || FIRST_EVENTS.to_owned(),
                     |next| format!("{IN_TIMERS}{next}"),

@@ -57,6 +57,29 @@ impl Admin {
     /// # Cancel safety
     /// This method only reads from the store, so it is safe to cancel.
     pub async fn timers(&self, after: Option<&str>, limit: usize) -> Result<Page<Timer>> {
+        self.timers_containing(None, after, limit).await
+    }
+
+    /// Returns a page of the pending timers whose events have `key`. It can be empty although more follow.
+    pub(super) async fn timers_of_key(
+        &self,
+        key: &OrderingKey,
+        after: Option<&str>,
+    ) -> Result<Page<Timer>> {
+        let text: String = TimerBody::text_of_key(key);
+        let mut page = self
+            .timers_containing(Some(text), after, DEFAULT_PAGE)
+            .await?;
+        page.items.retain(|timer| timer.key.as_ref() == Some(key));
+        Ok(page)
+    }
+
+    async fn timers_containing(
+        &self,
+        text: Option<String>,
+        after: Option<&str>,
+        limit: usize,
+    ) -> Result<Page<Timer>> {
         let parse = |cursor: &str| {
             let (at, name) = cursor
                 .split_once(':')
@@ -64,6 +87,7 @@ impl Admin {
             Some((Timestamp::from_micros(at.parse().ok()?), name.to_owned()))
         };
         let mut query: TimerQuery = TimerQuery::new(Timestamp::MAX, DEFAULT_PAGE);
+        query.containing = text;
         query.after = after
             .map(|cursor| parse(cursor).ok_or_else(|| invalid_cursor(cursor)))
             .transpose()?;

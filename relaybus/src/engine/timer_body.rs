@@ -68,6 +68,11 @@ impl TimerBody {
         })
     }
 
+    /// A text that the body of every timer with this key contains. Searches rely on it, so it is part of the format.
+    pub(crate) fn text_of_key(key: &OrderingKey) -> String {
+        format!("\"key\":{}", ascii_json(key))
+    }
+
     /// The parser's message is left out of the error, because it can quote the payload.
     pub(crate) fn decode(text: &str) -> Result<Self> {
         let body: Option<Self> = serde_json::from_str(text).ok();

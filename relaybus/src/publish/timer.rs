@@ -55,20 +55,35 @@ pub(super) async fn set<S: EventStore, H: HandleOf<S::Family> + ?Sized>(
         Box::pin(appending.address_again(batch, read)).await?;
     }
     check_routed(engine, &mut target, &appending, batch).await?;
+    let [event] = &batch.events[..] else {
+        return Err(Error::configuration("a timer has exactly one event"));
+    };
+    let body: String = TimerBody::encode(event, timer.occurred_at, unsubscribed(engine, event));
+    let write = TimerWrite {
+        body: Some(&body),
+        event: Some(event),
+        due_at: event.due_at,
+        max_wait: timer.max_wait,
+        by_store_clock: timer.at.is_none(),
+        ..emptying(&timer.name, batch.now)
+    };
     let store: &S = match target {
         Target::Handle(store, handle, _) => {
-            return set_in(engine, store, handle, timer, batch).await;
+            return set_in(engine, store, handle, &write, batch).await;
         }
         Target::Alone(store) => store,
         Target::Elsewhere => return Err(elsewhere()),
     };
+    if let Some(found) = store.parts().outbox.put_timer_alone(&write).await? {
+        return Ok(found);
+    }
     let mut run: u32 = 1;
     loop {
         let result = async {
             let mut transaction = store
                 .begin(&store.parts().backend.capabilities().timer_transaction(None))
                 .await?;
-            let found: TimerFound = set_in(engine, store, &mut transaction, timer, batch).await?;
+            let found: TimerFound = set_in(engine, store, &mut transaction, &write, batch).await?;
             transaction.commit().await?;
             Ok(found)
         };
@@ -86,22 +101,10 @@ async fn set_in<S: EventStore, H: HandleOf<S::Family> + ?Sized>(
     engine: &Engine,
     store: &S,
     handle: &mut H,
-    timer: &Timer,
+    write: &TimerWrite<'_>,
     batch: &AppendBatch,
 ) -> Result<TimerFound> {
-    let [event] = &batch.events[..] else {
-        return Err(Error::configuration("a timer has exactly one event"));
-    };
-    let body: String = TimerBody::encode(event, timer.occurred_at, unsubscribed(engine, event));
-    let write = TimerWrite {
-        body: Some(&body),
-        event: Some(event),
-        due_at: event.due_at,
-        max_wait: timer.max_wait,
-        by_store_clock: timer.at.is_none(),
-        ..emptying(&timer.name, batch.now)
-    };
-    let found: TimerFound = store.put_timer(H::handle(handle), &write).await?;
+    let found: TimerFound = store.put_timer(H::handle(handle), write).await?;
     if found == TimerFound::Overdue {
         // While sets keep arriving, a firing would never get the row. If the append is rejected, the timer stays due.
         let mut batch: AppendBatch = batch.clone();
@@ -113,7 +116,7 @@ async fn set_in<S: EventStore, H: HandleOf<S::Family> + ?Sized>(
         )
         .await?;
         store
-            .put_timer(H::handle(handle), &emptying(&timer.name, batch.now))
+            .put_timer(H::handle(handle), &emptying(write.name, batch.now))
             .await?;
     }
     Ok(found)

@@ -40,6 +40,9 @@ pub struct TurnRequest<'a> {
     /// Not public API. Whether `until_idle` waits for the current scan to end, so that a sweep should not restart it.
     #[doc(hidden)]
     pub finishes_scan: bool,
+    /// Not public API. Whether a caller relies on the sweep to find commits whose wake-ups have not arrived yet.
+    #[doc(hidden)]
+    pub is_thorough: bool,
     /// Whether the dispatcher is shutting down and will claim nothing more. A store that shares out its deliveries
     /// among the workers must not assign it any more of them.
     pub draining: bool,
@@ -67,6 +70,7 @@ impl<'a> TurnRequest<'a> {
             renew: None,
             sweep: false,
             finishes_scan: false,
+            is_thorough: false,
             draining: false,
             loads: &[],
             living: &[],

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use super::operate::{AdminStore, Answer, Page};
 use super::subscriptions::SubscriptionStore;
-use super::timers::{StoredTimer, TimerQuery};
+use super::timers::{StoredTimer, TimerFound, TimerQuery, TimerWrite};
 use super::{
     AppendBatch, Appended, Capabilities, Database, DeliveryId, EraseRequest, Lease, LeaseState,
     PurgeRequest, Purged, Requeued, SessionRequest, Settled, Settlement, Share, StateStore,
@@ -169,6 +169,12 @@ pub trait Outbox: Send + Sync {
     /// Writes events and their deliveries in a transaction of their own, with as few round trips as possible.
     fn append_alone<'a>(&'a self, batch: &'a AppendBatch) -> Answer<'a, Appended>;
 
+    /// Sets a timer in a transaction of its own, if the store has a faster way than [`put_timer`](super::EventStore::put_timer).
+    /// Returns `None` if it has written nothing, as the default does. It must do that if the timer is overdue.
+    fn put_timer_alone<'a>(&'a self, _timer: &'a TimerWrite<'a>) -> Answer<'a, Option<TimerFound>> {
+        Box::pin(std::future::ready(Ok(None)))
+    }
+
     /// Registers a dispatcher in the store, and returns the session under which it claims deliveries.
     ///
     /// Some stores can declare a session dead before its lease expires, and may do so wrongly. Such a store must
@@ -180,7 +186,8 @@ pub trait Outbox: Send + Sync {
     /// the commit was lost.
     fn inspect<'a>(&'a self, lease: &'a Lease) -> Answer<'a, LeaseState>;
 
-    /// Returns one page of committed timers, including empty ones. It takes no locks, and reads only the rows that it returns.
+    /// Returns one page of committed timers, including empty ones. It takes no locks, and reads only the rows that it returns, or
+    /// [a window](TimerQuery::containing).
     ///
     /// # Errors
     /// Any error if the database has no table of timers.

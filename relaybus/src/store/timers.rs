@@ -24,6 +24,9 @@ use crate::error::Error;
 /// or the server's own limit ends it. SQLite has no limit.
 const TRANSACTION_TIMEOUT: Duration = Duration::from_secs(10);
 
+/// How many timers a store reads for a query with [`TimerQuery::containing`].
+pub const SEARCHED: usize = 10_000;
+
 /// A timer as a store keeps it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
@@ -102,6 +105,9 @@ pub struct TimerQuery {
     pub after: Option<(Timestamp, String)>,
     /// The maximum number of timers.
     pub limit: usize,
+    /// Lets the store leave out the timers whose body lacks this text. It then reads at most [`SEARCHED`] timers. If it stops
+    /// there, the last one must count as a match, so that the next page can begin after it.
+    pub containing: Option<String>,
 }
 
 impl TimerQuery {
@@ -112,13 +118,14 @@ impl TimerQuery {
             due_by,
             after: None,
             limit,
+            containing: None,
         }
     }
 
     /// Moves the query behind `page`, and returns whether more timers may follow.
     pub(crate) fn advance(&mut self, page: &[StoredTimer]) -> bool {
         self.after = page.last().map(|last| (last.due_at, last.name.clone()));
-        page.len() >= self.limit
+        page.len() >= self.limit || self.containing.is_some() && !page.is_empty()
     }
 }
 

@@ -17,7 +17,7 @@ use std::sync::atomic::Ordering;
 
 use mongodb::ClientSession;
 use mongodb::bson::{Bson, Document, RawDocumentBuf, doc};
-use relaybus::store::timers::{StoredTimer, TimerFound, TimerQuery, TimerWrite};
+use relaybus::store::timers::{SEARCHED, StoredTimer, TimerFound, TimerQuery, TimerWrite};
 use relaybus::store::{AppendBatch, stable_hash};
 use relaybus::{Result, clock::Timestamp};
 
@@ -154,8 +154,17 @@ impl Publisher {
                 { "d": { "$gt": after.as_micros(), "$lte": due_by } },
             ] },
         };
-        let page = Query::on(self.db.connections.timers(), filter)
-            .top(query.limit, doc! { "d": 1, "_id": 1 });
+        let order = doc! { "d": 1, "_id": 1 };
+        let mut page = Query::on(self.db.connections.timers(), filter);
+        if let Some(text) = &query.containing {
+            // Each match forms a group of its own. The other timers form one group, which keeps the last of them.
+            let index = doc! { "$indexOfBytes": ["$b", { "$literal": text }] };
+            let group = doc! { "$cond": [{ "$gte": [index, 0] }, "$_id", null] };
+            page = (page.top(SEARCHED, order.clone()))
+                .then(doc! { "$group": { "_id": group, "timer": { "$last": "$$ROOT" } } })
+                .then(doc! { "$replaceWith": "$timer" });
+        }
+        let page = page.top(query.limit, order);
         let mut commands = self.db.connections.commands("list timers");
         stored_timers(&commands.fetch_hinted("due", page).await?)
     }

@@ -195,11 +195,12 @@ impl<'a> Commands<'a> {
         .await
     }
 
-    /// Deletes all outbox documents that match each filter, in order. Returns how many were deleted.
+    /// Deletes all outbox documents that match each filter, in order. Returns how many were deleted. Each filter must
+    /// name its `_id`s. Without the hint, the server may serve another condition from an index, and scan far more.
     pub(crate) async fn delete(&mut self, filters: Vec<Document>) -> Result<usize> {
         let statements = filters
             .into_iter()
-            .map(|filter| doc! { "q": filter, "limit": 0 });
+            .map(|filter| doc! { "q": filter, "limit": 0, "hint": "_id_" });
         self.write_all(
             "delete",
             self.connections.outbox.name(),

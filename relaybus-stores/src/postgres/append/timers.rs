@@ -12,7 +12,7 @@ use std::borrow::Cow;
 use std::time::Duration;
 
 use relaybus::clock::Timestamp;
-use relaybus::store::timers::{StoredTimer, TimerFound, TimerQuery, TimerWrite};
+use relaybus::store::timers::{SEARCHED, StoredTimer, TimerFound, TimerQuery, TimerWrite};
 use relaybus::store::{AppendBatch, NewEvent};
 use relaybus::{Error, Result};
 use sqlx::Row;
@@ -176,14 +176,22 @@ impl Publisher {
             Some((due_at, name)) => (Time::from(*due_at).to_string(), name),
             None => ("-infinity".to_owned(), ""),
         };
-        // The timer's name is written into the SQL, so encode it as hexadecimal to prevent SQL injection.
-        let hex = hex::encode(after_name);
-        let text: String = (self.db.sql.list_timers.text())
-            .replace("$1", &format!("'{after_due}'"))
-            .replace(
-                "$2",
-                &format!("convert_from(decode('{hex}', 'hex'), 'UTF8')"),
+        // The texts are written into the SQL, so encode them as hexadecimal to prevent SQL injection.
+        let literal = |text: &str| {
+            format!(
+                "convert_from(decode('{}', 'hex'), 'UTF8')",
+                hex::encode(text)
             )
+        };
+        let (statement, containing) = match &query.containing {
+            Some(text) => (&self.db.sql.search_timers, literal(text)),
+            None => (&self.db.sql.list_timers, String::new()),
+        };
+        let text: String = (statement.text())
+            .replace("$1", &format!("'{after_due}'"))
+            .replace("$2", &literal(after_name))
+            .replace("$5", &SEARCHED.to_string())
+            .replace("$6", &containing)
             .replace("$3", &format!("'{}'", Time::from(query.due_by)))
             .replace("$4", &query.limit.min(i32::MAX as usize).to_string());
         let failed = |error| self.db.connections.failed(LISTING, Some(error));

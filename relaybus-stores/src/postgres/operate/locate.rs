@@ -10,12 +10,13 @@
 //! 3. Otherwise, among the handler's deliveries whose due time equals the event's `created_at`. These are scanned one
 //!    by one. With the server's clock, they are only the deliveries that one statement published for that handler.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use relaybus::store::DeliveryId;
 use relaybus::store::operate::{COUNTED, Chain, Delivery, EventSearch, Located};
 use relaybus::{Result, event::EventId};
 use sqlx::Row;
+use sqlx::postgres::PgRow;
 
 use super::{Operator, events, rows};
 use crate::postgres::connection::admin_query::AdminQuery;
@@ -65,21 +66,41 @@ fn event_binds(events: Vec<(Vec<u8>, Option<i64>)>) -> Binds {
 }
 
 pub(super) async fn chain(store: &Operator, delivery: &Delivery) -> Result<Option<Chain>> {
-    let Some(key) = &delivery.key else {
-        return Ok(None);
-    };
-    let binds = Binds::default()
-        .bind("handler", delivery.id.handler().as_str())
-        .bind("key", key_hash(key.as_str()))
-        .bind("event", encode_id(delivery.id.event_id().as_str()))
-        .bind("counted", rows::bigint(COUNTED));
-    let chains =
-        AdminQuery::new(LOOKING, &store.db.sql.chain, binds).fetch(&store.db.connections, |row| {
-            Ok(Chain {
+    Ok(chains(store, std::slice::from_ref(delivery))
+        .await?
+        .pop()
+        .flatten())
+}
+
+pub(super) async fn chains(
+    store: &Operator,
+    deliveries: &[Delivery],
+) -> Result<Vec<Option<Chain>>> {
+    /// Each key can cost three times `COUNTED` rows, and the statement must end within its timeout.
+    const KEYS_PER_STATEMENT: usize = 50;
+    let mut chains: Vec<Option<Chain>> = Vec::new();
+    for some in deliveries.chunks(KEYS_PER_STATEMENT) {
+        let handlers = some.iter().map(|one| one.id.handler().as_str());
+        let keys = some
+            .iter()
+            .map(|one| Some(key_hash(one.key.as_ref()?.as_str())));
+        let events = some.iter().map(|one| encode_id(one.id.event_id().as_str()));
+        let binds = Binds::default()
+            .bind("handlers", Vec::from_iter(handlers))
+            .bind("keys", Vec::from_iter(keys))
+            .bind("events", Vec::from_iter(events))
+            .bind("counted", rows::bigint(COUNTED));
+        let read = |row: &PgRow| {
+            let chain = Chain {
                 first: rows::delivery(row)?,
                 ahead: rows::count(row, "ahead", COUNTED)?,
                 behind: rows::count(row, "behind", COUNTED)?,
-            })
-        });
-    Ok(chains.await?.pop())
+            };
+            Ok((rows::number(row, "place")?, chain))
+        };
+        let query = AdminQuery::new(LOOKING, &store.db.sql.chains, binds);
+        let mut found = BTreeMap::from_iter(query.fetch(&store.db.connections, read).await?);
+        chains.extend((1..).take(some.len()).map(|place| found.remove(&place)));
+    }
+    Ok(chains)
 }

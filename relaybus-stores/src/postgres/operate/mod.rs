@@ -127,6 +127,7 @@ impl AdminStore for Operator {
         fn locate(event: &'a EventId) -> Option<Located> = locate::event;
         fn locate_deliveries(ids: &'a [DeliveryId]) -> Vec<Delivery> = locate::deliveries;
         fn chain(delivery: &'a Delivery) -> Option<Chain> = locate::chain;
+        fn chains(deliveries: &'a [Delivery]) -> Vec<Option<Chain>> = locate::chains;
         fn dead_groups(handler: Option<&'a HandlerId>, counted: u64, limit: usize)
             -> Vec<DeadGroup> = dead::groups;
         fn count_dead(range: &'a DeadRange, counting: Counting) -> Count = dead::count;

@@ -6,7 +6,7 @@ use sqlx::Row;
 
 use super::{Operator, rows};
 use crate::postgres::connection::admin_query::AdminQuery;
-use crate::postgres::dispatch::scan::low_water_marks::LowWaterMarks;
+use crate::postgres::dispatch::scan::low_water_marks::{FULL_EVERY, LowWaterMarks};
 use crate::postgres::encoding::args::{Binds, Time};
 use crate::postgres::encoding::decode;
 
@@ -46,7 +46,7 @@ async fn current_marks(store: &Operator, now: Timestamp) -> Result<LowWaterMarks
     let query = AdminQuery::new(
         "count deliveries",
         &store.db.sql.survey,
-        marks.survey(None, now),
+        marks.survey(None, now, FULL_EVERY),
     );
     let mut found: Vec<LowWaterMarks> = query
         .fetch(&store.db.connections, |row| marks.after(row, now))

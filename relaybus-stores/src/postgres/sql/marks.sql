@@ -45,14 +45,16 @@ WITH actions AS MATERIALIZED (
     -- Chooses the audit log entry from which steps are counted. Later surveys pass the result back as `first_action`.
     -- Counting starts at the oldest unfinished action, and at least 64 entries before the newest. That margin covers an
     -- action whose entry is not committed yet, and so is invisible. If more than 64 newer entries are visible, the
-    -- survey misses that action's changes until the marks are next computed from scratch, within five minutes.
+    -- survey misses that action's changes until the marks are next computed from scratch.
     SELECT coalesce(:first_action::bigint,
-      (SELECT least(min(number) FILTER (WHERE NOT finished), max(number) - 64) FROM {actions}), 0) AS first OFFSET 0) f
+      least((SELECT min(number) FROM {actions} WHERE NOT finished), (SELECT max(number) FROM {actions}) - 64), 0) AS first OFFSET 0) f
 ), s AS MATERIALIZED (
   -- s: the state that this survey sees. `is_full` is true if the old low-water marks must be ignored, because an admin
-  -- action has run a step or the server has changed. `number` is the last delivery id that was allocated. `writers`
-  -- lists the ids of the open transactions.
-  SELECT a.*, {>server} AS server, (a.steps, {>server}) IS DISTINCT FROM (:steps::bigint, :server::text) AS is_full,
+  -- action has run a step or the server has changed, or a transaction has ended that may have used any delivery id.
+  -- `number` is the last delivery id that was allocated. `writers` lists the ids of the open transactions.
+  SELECT a.*, {>server} AS server, (a.steps, {>server}) IS DISTINCT FROM (:steps::bigint, :server::text)
+      OR EXISTS (SELECT FROM unnest(:writers::bigint[], :writer_numbers::bigint[]) AS w(id, number)
+        WHERE w.number = 0 AND pg_visible_in_snapshot(w.id::text::xid8, pg_current_snapshot())) AS is_full,
     coalesce(pg_sequence_last_value({numbers_literal}), 0) AS number,
     ARRAY(SELECT x::text::bigint FROM pg_snapshot_xip(pg_current_snapshot()) x
       UNION ALL SELECT generate_series(pg_snapshot_xmax(pg_current_snapshot())::text::bigint, {>next_xid} - 1)) AS writers

@@ -29,7 +29,7 @@ p.parked AND p.dead ORDER BY p.handler, p.key, p.sequence LIMIT 1
 (SELECT p.sequence FROM {deliveries} p WHERE p.handler = u.handler AND p.key = u.key AND {>first_parked})
 
 -- name: parked_of_the_key
-FROM {deliveries} p WHERE p.handler = {>handler_number} AND p.key = :key::bigint AND {>is_parked}
+FROM {deliveries} p WHERE (p.handler, p.key) = ({>the_key}) AND {>is_parked}
 
 -- name: parked_columns
 d.dead AND d.parked IS TRUE AS is_parked

@@ -91,23 +91,28 @@ WITH found AS (
 ), {>delivery_columns}
 
 -- name: of_the_key
-FROM {deliveries} d WHERE d.handler = {>handler_number} AND d.key = :key::bigint AND NOT d.dead
+FROM {deliveries} d WHERE (d.handler, d.key) = ({>the_key}) AND NOT d.dead
+
+-- name: the_key
+{#each}w.handler, w.key{/each}{^each}{>handler_number}, :key::bigint{/each}
 
 -- name: page_key
 -- binds: handler key sequence limit
 WITH found AS (SELECT d.* {>of_the_key} AND d.sequence > :sequence ORDER BY d.sequence LIMIT :limit), {>delivery_columns}
 
--- name: chain
--- For one handler and ordering key, returns the earliest claimed delivery or, if none is claimed, the earliest
+-- name: chains
+-- For each handler and ordering key, returns the earliest claimed delivery or, if none is claimed, the earliest
 -- delivery. It also counts the deliveries ahead of and behind the given event.
--- binds: handler key event counted
-WITH own AS (SELECT sequence FROM {events} WHERE id = :event)
-SELECT f.*,
-  (SELECT count(*) FROM (SELECT 1 {>of_the_key} AND d.sequence < (SELECT sequence FROM own) ORDER BY d.sequence LIMIT :counted) x)
-    + (SELECT count(*) {>parked_of_the_key} AND p.sequence < (SELECT sequence FROM own)) AS ahead,
-  (SELECT count(*) FROM (SELECT 1 {>of_the_key} AND d.sequence > (SELECT sequence FROM own) ORDER BY d.sequence LIMIT :counted) x)
-    + (SELECT count(*) {>parked_of_the_key} AND p.sequence > (SELECT sequence FROM own)) AS behind
+-- binds: handlers keys events counted
+SELECT f.*, w.place,
+  (SELECT count(*) FROM (SELECT 1 {>of_the_key} AND d.sequence < w.sequence ORDER BY d.sequence LIMIT :counted) x)
+    + (SELECT count(*) {>parked_of_the_key} AND p.sequence < w.sequence) AS ahead,
+  (SELECT count(*) FROM (SELECT 1 {>of_the_key} AND d.sequence > w.sequence ORDER BY d.sequence LIMIT :counted) x)
+    + (SELECT count(*) {>parked_of_the_key} AND p.sequence > w.sequence) AS behind
 FROM (
+  SELECT a.key, a.place, (SELECT id FROM {handlers} WHERE name = a.handler) AS handler, (SELECT sequence FROM {events} WHERE id = a.event) AS sequence
+  FROM unnest(:handlers::text[], :keys::bigint[], :events::bytea[]) WITH ORDINALITY AS a(handler, key, event, place) OFFSET 0) w
+CROSS JOIN LATERAL (
   WITH found AS (
     SELECT d.* FROM (SELECT d.* {>of_the_key} ORDER BY d.sequence LIMIT :counted) d WHERE NOT ({>is_not_held})
     UNION ALL (SELECT * FROM ((SELECT d.* {>of_the_key} ORDER BY d.sequence LIMIT 1)

@@ -38,11 +38,20 @@ RETURNING {>stored_timer}
 -- planner. For an unknown limit, the planner assumes that a tenth of the matching rows is needed, and so prefers the
 -- index. The outer limit is visible, which keeps the estimated cost too low to trigger JIT compilation.
 -- binds: after_due after_name due_by limit
-SELECT {>stored_timer} FROM (
-  SELECT name, due_at, body FROM {timers}
-  WHERE name <> '' AND (due_at, name) > ((SELECT :after_due::timestamptz), (SELECT :after_name::text)) AND due_at <= (SELECT :due_by::timestamptz)
-  ORDER BY due_at, name LIMIT (SELECT :limit::bigint)) t
+SELECT {>stored_timer} FROM (SELECT name, due_at, body {>next_timers} LIMIT (SELECT :limit::bigint)) t
 ORDER BY due_at, name LIMIT :limit::bigint
+
+-- name: search_timers
+-- Of the next `window` timers, returns the last and those whose body contains `text`.
+-- binds: after_due after_name due_by limit window text
+SELECT {>stored_timer} FROM (
+  SELECT name, due_at, body, row_number() OVER (ORDER BY due_at, name ROWS UNBOUNDED PRECEDING) AS n {>next_timers} LIMIT (SELECT :window::bigint)) t
+WHERE n = :window::bigint OR strpos(body, (SELECT :text::text)) > 0 ORDER BY due_at, name LIMIT :limit::bigint
+
+-- name: next_timers
+FROM {timers}
+  WHERE name <> '' AND (due_at, name) > ((SELECT :after_due::timestamptz), (SELECT :after_name::text)) AND due_at <= (SELECT :due_by::timestamptz)
+  ORDER BY due_at, name
 
 -- name: stored_timer
 -- The due time is returned in its binary format as a `bigint`, which is exact and which every client can read.

@@ -77,7 +77,7 @@ EXISTS (SELECT 1 FROM weighed WHERE before >= :bytes) AS heavy
 -- name: no_scan
 -- Placeholders for the result columns of the keyed scan, for statements that do not scan keyed deliveries.
 NULL::smallint[] AS handlers, NULL::bigint[] AS rows, NULL::bigint[] AS ours, NULL::timestamptz[] AS ats, NULL::bigint[] AS ids,
-  NULL::bigint[] AS heads, NULL::bigint[] AS strangers
+  NULL::bigint[] AS heads, NULL::bigint[] AS blocked_keys
 
 -- name: no_summary
 -- Placeholders for the summary columns in the delivery rows. Only the first row of the result has a summary.
@@ -198,12 +198,14 @@ LIMIT :keyed_limit::int
   SELECT * FROM weighed WHERE before IS NULL OR before < :bytes::bigint ORDER BY rn, pos
 ), {>recorded}
 SELECT (SELECT array_agg(id) FROM done) AS done, {>outcome}, (SELECT count(*) FROM unkeyed) AS unkeyed, {>is_heavy},
-  k.handlers, k.rows, k.ours, k.ats, k.ids, k.heads, k.strangers, NULL::boolean[] AS due_keys,
+  k.handlers, k.rows, k.ours, k.ats, k.ids, k.heads, k.blocked_keys, NULL::boolean[] AS due_keys,
 {>no_delivery}
 FROM (
   SELECT array_agg(y.handler) AS handlers, array_agg(y.rows) AS rows, array_agg(y.ours) AS ours, array_agg(y.available_at) AS ats,
     array_agg(y.id) AS ids, array_agg((SELECT count(*) FROM firsts f WHERE f.handler = y.handler)) AS heads,
-    array_agg(CASE WHEN y.rows >= 1024 THEN (SELECT count(DISTINCT s.key) FROM scanned s WHERE s.handler = y.handler AND NOT s.ours) END) AS strangers
+    array_agg(CASE WHEN (SELECT count(*) FROM firsts f WHERE f.handler = y.handler) = 0 THEN (
+      SELECT count(DISTINCT s.key) FROM scanned s WHERE s.handler = y.handler
+        AND CASE WHEN s.ours THEN s.id NOT IN (SELECT id FROM own) AND s.key <> ALL(:busy_keys::bigint[]) ELSE y.rows >= 1024 END) END) AS blocked_keys
   FROM (SELECT DISTINCT ON (handler) handler, count(*) OVER w AS rows, count(*) FILTER (WHERE ours) OVER w AS ours, available_at, id
     FROM scanned WINDOW w AS (PARTITION BY handler) ORDER BY handler, available_at DESC, id DESC) y) k
 UNION ALL

@@ -1,4 +1,4 @@
-//! Lets concurrent publishes outside a transaction (`publish_detached`) share one commit, and so one sync.
+//! Lets concurrent publishes outside a transaction (`publish_detached`), also of timers, share one commit, and so one sync.
 //!
 //! One publisher at a time, the *leader*, writes the batches that have queued since the previous leader began. No publisher
 //! waits for others to arrive, so a single publisher still takes one round trip.
@@ -10,6 +10,7 @@
 //! | A statement or the commit fails | The transaction is rolled back, and each publisher repeats its batch alone. |
 //! | An id belongs to another event | That statement writes nothing, and only its publisher gets the error. |
 //! | Two batches have the same id | The second statement sees the first one's row, and reports a duplicate. |
+//! | A timer's `max_wait` has passed | That statement writes nothing, and the bus publishes the event in a transaction. |
 //! | A queued publisher is cancelled | Its batch is left out, unless a leader has already taken it. |
 //! | The leader is cancelled | A spawned task finishes the transaction, and reports the results. |
 
@@ -20,10 +21,11 @@ use relaybus::Result;
 use relaybus::store::{AppendBatch, Appended};
 use tokio::sync::oneshot;
 
-use super::{Chunk, Publisher, STORING, call_of, chunks, is_large};
-use crate::sqlite::connection::call::Outcome;
+use super::{Publisher, STORING, call_of, chunks, is_large};
+use crate::sqlite::connection::call::{Call, Outcome};
 use crate::sqlite::connection::fair_lock::Role;
 use crate::sqlite::connection::writer::{FinishOnDrop, Writer};
+use crate::sqlite::encoding::args::Binds;
 use crate::sqlite::error::reject_nested_write;
 use crate::sqlite::sql::CallPosition;
 
@@ -41,9 +43,15 @@ pub(super) struct SharedCommits {
 
 #[derive(Debug)]
 struct Queued {
-    batch: AppendBatch,
+    write: Write,
     /// Dropping this tells the publisher to write its batch alone.
     outcomes: oneshot::Sender<Vec<Outcome>>,
+}
+
+#[derive(Debug)]
+enum Write {
+    Events(AppendBatch),
+    Timer(Binds),
 }
 
 impl Publisher {
@@ -59,19 +67,40 @@ impl Publisher {
         if let Ok(_leading) = shared.leader.try_lock() {
             return self.append_at_once(batch).await;
         }
-        reject_nested_write(connections.database())
-            .map_err(|error| connections.error(STORING, error))?;
+        let outcomes = self.queue_and_write(Write::Events(batch.clone())).await;
+        match outcomes.map_err(|error| connections.error(STORING, error))? {
+            Some(outcomes) => self.read_alone(batch, &[outcomes]),
+            None => self.append_at_once(batch).await,
+        }
+    }
+
+    /// Runs `put_timer` in a transaction that concurrent calls may share. Returns no outcomes if that was rolled back.
+    pub(super) async fn write_timer_shared(
+        self: &Arc<Self>,
+        binds: Binds,
+    ) -> sqlx::Result<Vec<Outcome>> {
+        let Ok(_leading) = self.shared_commits.leader.try_lock() else {
+            return Ok(self
+                .queue_and_write(Write::Timer(binds))
+                .await?
+                .unwrap_or_default());
+        };
+        let calls = vec![self.timer_call(binds, CallPosition::Whole)];
+        let results = self.db.connections.writer().run(Role::Foreground, calls);
+        Ok(results.await?.pop().unwrap_or_default())
+    }
+
+    /// Returns `None` if the shared transaction was rolled back.
+    async fn queue_and_write(self: &Arc<Self>, write: Write) -> sqlx::Result<Option<Vec<Outcome>>> {
+        let (connections, shared) = (&self.db.connections, &self.shared_commits);
+        reject_nested_write(connections.database())?;
         let _place = connections.gate().place();
         let (outcomes, mut written) = oneshot::channel();
-        shared.queue().push(Queued {
-            batch: batch.clone(),
-            outcomes,
-        });
+        shared.queue().push(Queued { write, outcomes });
         loop {
             let turn = std::pin::pin!(Arc::clone(&shared.leader).lock_owned());
             let leading = match select(&mut written, turn).await {
-                Either::Left((Ok(outcomes), _)) => return self.read_alone(batch, &[outcomes]),
-                Either::Left((Err(_), _)) => break,
+                Either::Left((outcomes, _)) => return Ok(outcomes.ok()),
                 Either::Right((leading, _)) => leading,
             };
             let publisher: Arc<Self> = Arc::clone(self);
@@ -81,7 +110,6 @@ impl Publisher {
             })
             .await;
         }
-        self.append_at_once(batch).await
     }
 
     async fn write_queued(&self) {
@@ -91,27 +119,33 @@ impl Publisher {
             let count: usize = queue.len().min(MAX_BATCHES);
             queue.drain(..count).collect()
         };
-        let calls = group
-            .iter()
-            .enumerate()
-            .filter_map(|(index, Queued { batch, .. })| {
-                let chunk: Chunk<'_> = chunks(&batch.events).next()?;
-                Some(call_of(
-                    &self.db.sql,
-                    &chunk,
-                    batch,
-                    CallPosition::of(index, group.len()),
-                ))
+        let (count, mut calls, mut senders) = (group.len(), Vec::new(), Vec::new());
+        for (index, Queued { write, outcomes }) in group.into_iter().enumerate() {
+            let position = CallPosition::of(index, count);
+            calls.extend(match write {
+                Write::Events(batch) => (chunks(&batch.events).next())
+                    .map(|chunk| call_of(&self.db.sql, &chunk, &batch, position)),
+                Write::Timer(binds) => Some(self.timer_call(binds, position)),
             });
-        let calls = Vec::from_iter(calls);
+            senders.push(outcomes);
+        }
         let writer: &Writer = self.db.connections.writer();
         let results = writer
             .run(Role::Foreground, calls)
             .await
             .unwrap_or_default();
-        for (queued, outcomes) in group.into_iter().zip(results) {
-            drop(queued.outcomes.send(outcomes));
+        for (sender, outcomes) in senders.into_iter().zip(results) {
+            drop(sender.send(outcomes));
         }
+    }
+
+    fn timer_call(&self, binds: Binds, position: CallPosition) -> Call {
+        let [begin, commit] = position.parts();
+        let statement = self
+            .db
+            .sql
+            .variant("put_timer", &[begin, ("alone", 1), commit]);
+        Call::new(&statement, binds)
     }
 }
 

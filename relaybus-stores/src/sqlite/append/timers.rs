@@ -4,8 +4,10 @@
 //! serializes all writes and takes. Each write or take is a single statement, so it cannot be left half done if the
 //! caller drops the future and then commits.
 
+use std::sync::Arc;
+
 use relaybus::store::AppendBatch;
-use relaybus::store::timers::{StoredTimer, TimerFound, TimerQuery, TimerWrite};
+use relaybus::store::timers::{SEARCHED, StoredTimer, TimerFound, TimerQuery, TimerWrite};
 use relaybus::{Result, clock::Timestamp};
 use sqlx::Row;
 use sqlx::sqlite::{SqliteConnection, SqliteRow};
@@ -21,32 +23,36 @@ impl Publisher {
         connection: &mut SqliteConnection,
         timer: &TimerWrite<'_>,
     ) -> Result<TimerFound> {
-        // An admin action can cancel a timer without the option.
-        require_enabled(self.db.options.timers || timer.body.is_none(), "sqlite")?;
-        AppendBatch::new(Vec::from_iter(timer.event.cloned()), timer.now)
-            .refuse_larger(MAX_EVENT_BYTES)?;
+        self.check_timer(timer)?;
         let failed = |error| self.db.connections.error(WRITING, error);
         if !self.has_transaction(connection).await.map_err(failed)? {
             return Err(no_transaction());
         }
-        let binds = Binds::default()
-            .with("name", timer.name)
-            .with("due_at", timer.due_at.as_micros())
-            .with("now", timer.now.as_micros())
-            .with("body", timer.body)
-            .with(
-                "max_wait",
-                timer.max_wait.map(|wait| integer(wait.as_micros())),
-            );
-        let call = Call::new(&self.db.sql.timers.put_timer, binds);
+        let call = Call::new(&self.db.sql.timers.put_timer, timer_binds(timer));
         let outcomes = run(connection, call).await.map_err(failed)?;
         let row = first_row(&outcomes).ok_or(sqlx::Error::RowNotFound);
-        let found = row.and_then(|row| Ok((row.try_get(0)?, row.try_get(1)?)));
-        Ok(match self.db.connections.column(found)? {
-            (false, _) => TimerFound::Nothing,
-            (true, false) => TimerFound::Pending,
-            (true, true) => TimerFound::Overdue,
-        })
+        self.db.connections.column(row.and_then(timer_found))
+    }
+
+    /// Sets a timer in a commit that concurrent calls may share. Returns `None` if it has written nothing.
+    pub(crate) async fn put_timer_alone(
+        self: &Arc<Self>,
+        timer: &TimerWrite<'_>,
+    ) -> Result<Option<TimerFound>> {
+        self.check_timer(timer)?;
+        self.db.connections.recheck_file()?;
+        let outcomes = self.write_timer_shared(timer_binds(timer)).await;
+        let outcomes = outcomes.map_err(|error| self.db.connections.error(WRITING, error))?;
+        self.db
+            .connections
+            .column(first_row(&outcomes).map(timer_found).transpose())
+    }
+
+    fn check_timer(&self, timer: &TimerWrite<'_>) -> Result<()> {
+        // An admin action can cancel a timer without the option.
+        require_enabled(self.db.options.timers || timer.body.is_none(), "sqlite")?;
+        AppendBatch::new(Vec::from_iter(timer.event.cloned()), timer.now)
+            .refuse_larger(MAX_EVENT_BYTES)
     }
 
     pub(crate) async fn take_timers(
@@ -75,16 +81,39 @@ impl Publisher {
             Some((due_at, name)) => (due_at.as_micros(), name),
             None => (i64::MIN, ""),
         };
-        let binds = Binds::default()
+        let mut binds = Binds::default()
             .with("after", after)
             .with("name", name)
             .with("due_by", query.due_by.as_micros())
             .with("limit", integer(query.limit));
+        let mut statement = &self.db.sql.timers.list_timers;
+        if let Some(text) = query.containing.as_deref() {
+            binds = binds.with("window", integer(SEARCHED)).with("text", text);
+            statement = &self.db.sql.timers.search_timers;
+        }
         self.db
             .connections
-            .read_all(&self.db.sql.timers.list_timers, binds, stored_timer)
+            .read_all(statement, binds, stored_timer)
             .await
     }
+}
+
+fn timer_binds(timer: &TimerWrite<'_>) -> Binds {
+    let max_wait = timer.max_wait.map(|wait| integer(wait.as_micros()));
+    Binds::default()
+        .with("name", timer.name)
+        .with("due_at", timer.due_at.as_micros())
+        .with("now", timer.now.as_micros())
+        .with("body", timer.body)
+        .with("max_wait", max_wait)
+}
+
+fn timer_found(row: &SqliteRow) -> sqlx::Result<TimerFound> {
+    Ok(match (row.try_get(0)?, row.try_get(1)?) {
+        (false, _) => TimerFound::Nothing,
+        (true, false) => TimerFound::Pending,
+        (true, true) => TimerFound::Overdue,
+    })
 }
 
 fn stored_timer(row: &SqliteRow) -> sqlx::Result<StoredTimer> {

@@ -50,7 +50,7 @@ pub(crate) fn late_completion_threshold(now: Timestamp) -> i64 {
 /// Delete statements for rows that were selected without the write lock. Each one checks that its row still qualifies.
 #[derive(Debug, Default)]
 pub(crate) struct Deletes {
-    /// One SQL script per dead letter or event to purge. The script's first statement deletes that row.
+    /// One SQL script per dead letter, or per [`ROWS_PER_TRANSACTION`] events. Its first statement deletes those rows.
     pub(crate) calls: Vec<Call>,
     pub(crate) more: bool,
     /// The event sequence number after which the next purge continues, once these deletes are committed.
@@ -70,7 +70,7 @@ impl Retention {
         if let Some(before) = request.dead_before {
             let deletes = self.old_dead(before, limit).await?;
             purged.more = deletes.more;
-            for outcomes in self.delete(deletes).await? {
+            for outcomes in self.delete(deletes, ROWS_PER_TRANSACTION).await? {
                 purged.dead += changes(&outcomes, 0);
             }
         }
@@ -82,7 +82,7 @@ impl Retention {
                     deletes.cursor = Some(self.skip_recent(after, before).await?);
                 }
                 purged.more |= deletes.more;
-                for outcomes in self.delete(deletes).await? {
+                for outcomes in self.delete(deletes, 1).await? {
                     purged.events += changes(&outcomes, 0);
                     purged.records += changes(&outcomes, 2);
                 }
@@ -167,23 +167,29 @@ impl Retention {
             .connections
             .read_all(&self.db.sql.fixed.purge_candidates, binds, read)
             .await?;
-        let mut deletes: Deletes = Deletes {
-            calls: Vec::new(),
+        let old = range
+            .iter()
+            .filter_map(|(seq, handlers, _)| Some((*seq, handlers.as_deref()?)));
+        let call = |some: &[(i64, &str)]| {
+            let events = some
+                .iter()
+                .map(|&(seq, handlers)| (seq.to_string(), handlers.into()));
+            let events = serde_json::Value::Object(events.collect()).to_string();
+            Call::new(
+                &self.db.sql.fixed.purge_events,
+                Binds::default().with("events", events),
+            )
+        };
+        Ok(Deletes {
+            calls: Vec::from_iter(old)
+                .chunks(ROWS_PER_TRANSACTION)
+                .map(call)
+                .collect(),
             more: range.len() >= limit,
             // At the end of the table, reset the position to 0, so that the next purge starts over.
             cursor: Some(range.get(limit - 1).map_or(0, |last| last.0)),
-            is_recent: true,
-        };
-        for (seq, handlers, is_recent) in range {
-            deletes.is_recent &= is_recent;
-            if let Some(handlers) = handlers {
-                let binds = Binds::default().with("seq", seq).with("handlers", handlers);
-                deletes
-                    .calls
-                    .push(Call::new(&self.db.sql.fixed.purge_event, binds));
-            }
-        }
-        Ok(deletes)
+            is_recent: range.iter().all(|(_, _, is_recent)| *is_recent),
+        })
     }
 
     async fn skip_recent(&self, after: i64, before: Timestamp) -> Result<i64> {
@@ -199,13 +205,12 @@ impl Retention {
         Ok(last.await?.pop().unwrap_or(after))
     }
 
-    /// Runs the deletes in transactions of up to [`ROWS_PER_TRANSACTION`] rows, then advances the purge's scan
-    /// position.
-    async fn delete(&self, mut deletes: Deletes) -> Result<Vec<Vec<Outcome>>> {
+    /// Runs the deletes in transactions of up to `together` calls, then advances the purge's scan position.
+    async fn delete(&self, mut deletes: Deletes, together: usize) -> Result<Vec<Vec<Outcome>>> {
         let mut results = Vec::with_capacity(deletes.calls.len());
         let mut calls = std::mem::take(&mut deletes.calls).into_iter().peekable();
         while calls.peek().is_some() {
-            let some: Vec<Call> = calls.by_ref().take(ROWS_PER_TRANSACTION).collect();
+            let some: Vec<Call> = calls.by_ref().take(together).collect();
             results.extend(self.db.connections.write_together("purge", some).await?);
         }
         self.advance_purge_cursor(&deletes);

@@ -39,10 +39,15 @@ WITH RECURSIVE recent (seq) AS (
   FROM recent WHERE recent.seq IS NOT NULL)
 SELECT max(seq) FROM recent;
 
--- name: purge_event
-DELETE FROM {events} WHERE seq = :seq AND handlers = :handlers AND seq < (SELECT max(seq) FROM {events});
-DELETE FROM {event_completions} WHERE seq = :seq AND NOT EXISTS (SELECT 1 FROM {events} WHERE seq = :seq);
-DELETE FROM {completed_deliveries} WHERE seq = :seq AND NOT EXISTS (SELECT 1 FROM {events} WHERE seq = :seq);
+-- name: purge_events
+-- `events` is a JSON object with each event's `seq` and the list of handlers that it must still have.
+DELETE FROM {events} WHERE seq IN (SELECT e.seq FROM json_each(:events) j CROSS JOIN {events} e ON e.seq = CAST(j.key AS INTEGER)
+  WHERE e.handlers = j.value AND e.seq < (SELECT max(seq) FROM {events}));
+DELETE FROM {event_completions} WHERE seq IN ({>purged_events});
+DELETE FROM {completed_deliveries} WHERE seq IN ({>purged_events});
+
+-- name: purged_events
+SELECT CAST(j.key AS INTEGER) FROM json_each(:events) j WHERE NOT EXISTS (SELECT 1 FROM {events} e WHERE e.seq = CAST(j.key AS INTEGER))
 
 -- name: purge_old_dead
 SELECT seq, handler FROM {dead} l WHERE died_at < :before AND NOT {>is_parked} ORDER BY died_at LIMIT :limit + 0;

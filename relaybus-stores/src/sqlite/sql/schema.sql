@@ -7,7 +7,7 @@
 
 -- One row per event. `seq` follows commit order, because SQLite assigns the highest `seq` plus one under the write
 -- lock. A purge never deletes the row with the highest `seq`, so no number is reused. `unordered` is set if the event's
--- deliveries have no key until they join it (see `join_key`). `due_at` is set only for a delayed event. `removed` and
+-- deliveries have no key until they join it (see `join_keys`). `due_at` is set only for a delayed event. `removed` and
 -- `handed_over` list the handlers whose deliveries went unhandled, one per line.
 CREATE TABLE IF NOT EXISTS {events} (
   seq INTEGER PRIMARY KEY, id BLOB NOT NULL UNIQUE, created_at INTEGER NOT NULL, occurred_at INTEGER, type TEXT NOT NULL,

@@ -49,47 +49,63 @@ WHERE handler = :handler AND due_at = :due_at AND seq = :seq AND session IS :ses
 {#keys}{>promote_head}
 {/keys}{#commit}COMMIT;{/commit}
 
--- name: join_key
--- Moves a delivery of an unordered event to the end of its key. A delivery's place is its event's `seq`, so the
--- first join gives the event the next `seq`, and sets `unordered` to 2. The event's other deliveries move with it,
+-- name: join_keys
+-- Moves deliveries of unordered events to the ends of their keys. A delivery's place is its event's `seq`, so the
+-- first join gives the event a new `seq`, and sets `unordered` to 2. The event's other deliveries move with it,
 -- unclaimed and still without a key. They become due a microsecond earlier, to stay ahead of those that have not moved.
--- They are inserted and deleted, because no trigger follows an update of `seq`.
--- binds: id due_at keys
-{#begin}BEGIN IMMEDIATE;
-{/begin}INSERT INTO {ready} (handler, due_at, seq, claims, attempts, last_error, failures, moved)
-SELECT handler, due_at - 1, {>next_seq}, claims, attempts, last_error, failures, 1 FROM {ready} WHERE {>is_unjoined};
-DELETE FROM {ready} WHERE {>is_unjoined};
-UPDATE {dead} SET seq = {>next_seq} WHERE seq = {>unjoined_seq};
-UPDATE {completed_deliveries} SET seq = {>next_seq} WHERE seq = {>unjoined_seq};
-UPDATE {event_completions} SET seq = {>next_seq} WHERE seq = {>unjoined_seq};
-UPDATE {events} SET seq = {>next_seq}, unordered = 2 WHERE id = :id AND unordered = 1;
-{#keys}INSERT INTO {waiting} (handler, key, seq, due_at, claims, attempts, last_error, failures)
-SELECT :keys.handler, :keys.key, seq, due_at, claims, attempts, last_error, failures FROM {ready} WHERE {>is_joining};
-DELETE FROM {ready} WHERE {>is_joining};
-{>promote_head}
-{/keys}{#commit}COMMIT;{/commit}
+-- They are inserted and deleted, because no trigger follows an update of `seq`. The last four statements do what
+-- `promote_head` does, for all the keys.
+--
+-- `ids` lists the events in their new order. `joins` has each delivery's event, handler, key and due time.
+-- binds: ids joins
+BEGIN IMMEDIATE;
+INSERT INTO {ready} (handler, due_at, seq, claims, attempts, last_error, failures, moved)
+SELECT handler, due_at - 1, new, claims, attempts, last_error, failures, 1 FROM {>unjoined_rows};
+DELETE FROM {ready} WHERE (handler, due_at, seq) IN (SELECT handler, due_at, seq FROM {>unjoined_rows});
+UPDATE {dead} AS t SET seq = m.new FROM {>moves} m WHERE t.seq = m.old;
+UPDATE {completed_deliveries} AS t SET seq = m.new FROM {>moves} m WHERE t.seq = m.old;
+UPDATE {event_completions} AS t SET seq = m.new FROM {>moves} m WHERE t.seq = m.old;
+UPDATE {events} AS t SET seq = m.new, unordered = 2 FROM {>moves} m WHERE t.seq = m.old;
+INSERT INTO {waiting} (handler, key, seq, due_at, claims, attempts, last_error, failures)
+SELECT r.handler, j.value ->> 2, r.seq, r.due_at, r.claims, r.attempts, r.last_error, r.failures {>joining_rows};
+DELETE FROM {ready} WHERE (handler, due_at, seq) IN (SELECT r.handler, r.due_at, r.seq {>joining_rows});
+INSERT INTO {waiting} (handler, key, seq, due_at, claims, attempts, last_error, failures)
+SELECT r.handler, r.key, r.seq, r.due_at, r.claims, r.attempts, r.last_error, r.failures {>joined_heads}
+WHERE r.session IS NULL AND r.seq > {>first_follower} ON CONFLICT DO NOTHING;
+DELETE FROM {ready} WHERE (handler, due_at, seq) IN (SELECT r.handler, r.due_at, r.seq {>joined_heads}
+  WHERE r.session IS NULL AND r.seq > {>first_follower});
+INSERT INTO {ready} (handler, due_at, seq, claims, attempts, key, last_error, failures)
+SELECT w.handler, w.due_at, w.seq, w.claims, w.attempts, w.key, w.last_error, w.failures FROM json_each(:joins) j CROSS JOIN {waiting} w
+WHERE w.handler = j.value ->> 1 AND w.key = j.value ->> 2 AND w.seq = {>first_follower} ON CONFLICT DO NOTHING;
+DELETE FROM {waiting} WHERE (handler, key, seq) IN (SELECT r.handler, r.key, r.seq {>joined_heads});
+COMMIT;
 
--- name: next_seq
-(SELECT max(seq) + 1 FROM {events})
+-- name: moves
+(SELECT e.seq AS old, (SELECT max(seq) + 1 FROM {events}) + j.key AS new, e.handlers, coalesce(e.due_at, e.created_at) AS due_at
+  FROM json_each(:ids) j CROSS JOIN {events} e ON e.id = unhex(j.value) WHERE e.unordered = 1)
 
--- name: unjoined_seq
-(SELECT seq FROM {events} WHERE id = :id AND unordered = 1)
+-- name: unjoined_rows
+(SELECT r.*, m.new FROM {>moves} m CROSS JOIN json_each(m.handlers) h
+    CROSS JOIN {ready} r ON r.handler = h.value AND r.due_at = m.due_at AND r.seq = m.old
+  UNION SELECT r.*, m.new FROM {>moves} m CROSS JOIN {ready} r INDEXED BY {ready_moved} ON r.seq = m.old
+    WHERE (r.claims > 0 OR r.moved = 1) AND r.key IS NULL)
 
--- name: is_unjoined
-(handler, due_at, seq) IN (SELECT * FROM (
-  SELECT h.value, coalesce(e.due_at, e.created_at), e.seq FROM {events} e, json_each(e.handlers) h WHERE e.id = :id AND e.unordered = 1
-  UNION SELECT handler, due_at, seq FROM {ready} INDEXED BY {ready_moved}
-    WHERE seq = {>unjoined_seq} AND (claims > 0 OR moved = 1) AND key IS NULL))
+-- name: joining_rows
+FROM json_each(:joins) j CROSS JOIN {events} e ON e.id = unhex(j.value ->> 0) CROSS JOIN {ready} r
+  ON r.handler = j.value ->> 1 AND r.due_at IN (j.value ->> 3, (j.value ->> 3) - 1) AND r.seq = e.seq AND r.key IS NULL
 
--- name: is_joining
-handler = :keys.handler AND due_at IN (:due_at, :due_at - 1) AND seq = (SELECT seq FROM {events} WHERE id = :id) AND key IS NULL
+-- name: joined_heads
+FROM json_each(:joins) j CROSS JOIN {ready} r INDEXED BY {ready_key} ON r.handler = j.value ->> 1 AND r.key = j.value ->> 2
+
+-- name: first_follower
+(SELECT min(f.seq) FROM {waiting} f WHERE f.handler = j.value ->> 1 AND f.key = j.value ->> 2)
 
 -- name: unjoined
 -- Returns a handler's deliveries that have yet to join their keys, up to the given one. Claims take the front of the
 -- queue, so only that part is read.
-SELECT e.id, e.key, front.due_at, front.session FROM (SELECT due_at, seq, session, key FROM {ready}
+SELECT e.id, e.key, front.due_at, front.seq FROM (SELECT due_at, seq, key FROM {ready}
   WHERE handler = :handler AND (due_at, seq) <= (:due_at, :seq) ORDER BY due_at, seq LIMIT 10000) front
-CROSS JOIN {events} e ON e.seq = front.seq WHERE front.key IS NULL AND e.key IS NOT NULL ORDER BY front.due_at, front.seq
+CROSS JOIN {events} e ON e.seq = front.seq WHERE front.key IS NULL AND e.key IS NOT NULL
 
 -- name: append_failure
 -- Appends `failure` to the failure history, which keeps the first failure and the latest nine.

@@ -12,7 +12,7 @@ use crate::error::Result;
 use crate::event::{Event, EventType};
 use crate::handler_id::HandlerId;
 use crate::store::operate::Count;
-use crate::store::{DEFAULT_PAGE, DeliveryId, DeliveryStatus, is_erased};
+use crate::store::{DeliveryId, DeliveryStatus, is_erased};
 
 /// How long a plan counts.
 const COUNTING: Duration = Duration::from_secs(2);
@@ -54,10 +54,9 @@ impl Work {
         scope: &Scope,
         after: Option<&str>,
     ) -> Result<Option<String>> {
-        let page = admin.timers(after, DEFAULT_PAGE).await?;
+        let page = admin.timers_of_key(&scope.key, after).await?;
         for timer in page.items {
             if let Some(event_type) = timer.event_type
-                && timer.key.as_ref() == Some(&scope.key)
                 && scope.has_type(&event_type)
             {
                 *self.kinds.entry((event_type, Kind::Timer)).or_default() += 1;

@@ -17,7 +17,7 @@ use crate::store::operate::{
     Session, Step, StoredEvent, Waiters,
 };
 use crate::store::subscriptions::{Decide, EventSummary, Scan, Subscription, SubscriptionStore};
-use crate::store::timers::{StoredTimer, TimerQuery};
+use crate::store::timers::{StoredTimer, TimerFound, TimerQuery, TimerWrite};
 use crate::store::{
     AppendBatch, Appended, Backend, Capabilities, Database, DeliveryId, DeliveryPage,
     DeliveryQuery, EraseRequest, EventPage, EventQuery, HandlerBacklog, Lease, LeaseState, Outbox,
@@ -133,6 +133,11 @@ impl<I: Interceptor> Outbox for Through<I> {
         })
     }
 
+    /// Declines, so that the wrapper sees the timer's transaction on every store.
+    fn put_timer_alone<'a>(&'a self, _: &'a TimerWrite<'a>) -> Answer<'a, Option<TimerFound>> {
+        Box::pin(std::future::ready(Ok(None)))
+    }
+
     fn list_timers<'a>(&'a self, query: &'a TimerQuery) -> Answer<'a, Vec<StoredTimer>> {
         Box::pin(self.interceptor.list_timers(&*self.inner.outbox, query))
     }
@@ -200,6 +205,7 @@ impl<I: Interceptor> AdminStore for Through<I> {
         fn locate(event: &'a EventId) -> Option<Located>;
         fn locate_deliveries(ids: &'a [DeliveryId]) -> Vec<Delivery>;
         fn chain(delivery: &'a Delivery) -> Option<Chain>;
+        fn chains(deliveries: &'a [Delivery]) -> Vec<Option<Chain>>;
         fn dead_groups(handler: Option<&'a HandlerId>, counted: u64, limit: usize)
             -> Vec<DeadGroup>;
         fn count_dead(range: &'a DeadRange, counting: Counting) -> Count;

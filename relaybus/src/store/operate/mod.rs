@@ -173,6 +173,12 @@ pub trait AdminStore: Send + Sync {
     /// A dead letter that parks the key counts as unfinished here.
     fn chain<'a>(&'a self, delivery: &'a Delivery) -> Answer<'a, Option<Chain>>;
 
+    /// Returns the [`chain`](Self::chain) of each delivery, in the same order. The default calls that method for each.
+    fn chains<'a>(&'a self, deliveries: &'a [Delivery]) -> Answer<'a, Vec<Option<Chain>>> {
+        let lookups: Vec<_> = deliveries.iter().map(|one| self.chain(one)).collect();
+        Box::pin(stream::iter(lookups).buffered(1).try_collect())
+    }
+
     /// Returns up to `limit` groups of dead letters, for one handler or for all handlers, in any order. The dead
     /// letters in a group have the same error fingerprint. The store counts at most `counted` of them, and reports a
     /// larger group's size as [`Count::AtLeast`].

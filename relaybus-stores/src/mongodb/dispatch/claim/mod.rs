@@ -46,7 +46,7 @@ impl Sessions {
     ) -> Result<Turn> {
         let began = instant();
         let renews_first = session.was_interrupted && request.renew.is_some();
-        let sweeps = prepare(session, request);
+        let sweeps = prepare(session, request, self.db.wakeups.is_prompt());
         if renews_first && session.reserved.is_empty() {
             // The previous dispatch cycle failed or was cancelled, so renew the lease before reading deliveries,
             // instead of at the end of the cycle. Otherwise a read that fails in every cycle would let the lease
@@ -247,7 +247,7 @@ impl Sessions {
 
 /// Updates the session with what has happened since the last dispatch cycle: wake-ups, finished deliveries, a clock
 /// jump or an interrupted cycle. Returns whether this cycle must sweep.
-fn prepare(session: &mut MongoSession, request: &TurnRequest<'_>) -> bool {
+fn prepare(session: &mut MongoSession, request: &TurnRequest<'_>, has_stream: bool) -> bool {
     let was_interrupted = std::mem::replace(&mut session.was_interrupted, true);
     let soon = request.steady.after(session.lease / 3);
     if was_interrupted && soon >= session.expires_at {
@@ -263,7 +263,7 @@ fn prepare(session: &mut MongoSession, request: &TurnRequest<'_>) -> bool {
         if was_interrupted || went_back {
             handler.scanner = Scanner::default();
         } else if request.sweep && !request.finishes_scan || notified == RESCAN_ALL {
-            handler.scanner.sweep();
+            handler.scanner.sweep(has_stream && !request.is_thorough);
         }
         handler.scanner.rewind_to(notified);
     }

@@ -75,7 +75,9 @@ impl Sessions {
                 rows.sort_by_key(|row| row.position);
                 limit = limit.saturating_sub(rows.len());
                 match rows.first() {
-                    Some(head) if head.due > limits.now => scanner.block(key, head.due),
+                    Some(head) if head.due > limits.now => {
+                        scanner.block(key, head.due, head.is_reserved)
+                    }
                     Some(_) => {
                         let length = run_length(&rows, limits);
                         let exhausts_key = limit > 0 && length == rows.len();

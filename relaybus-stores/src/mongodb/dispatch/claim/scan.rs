@@ -117,7 +117,17 @@ impl Sessions {
         for group in &groups {
             queries.push(self.unkeyed(session, group, limits.now));
         }
-        for ids in keyed.chunks(MAX_HANDLERS_PER_QUERY) {
+        // A shared window starts at its handlers' earliest mark, so those that skip deliveries need their own.
+        let skips = |id: &&HandlerId| {
+            session
+                .handlers
+                .get(*id)
+                .is_some_and(|own| own.scanner.is_skipping())
+        };
+        let (skipping, others): (Vec<&HandlerId>, Vec<&HandlerId>) =
+            keyed.iter().copied().partition(skips);
+        let windows = [&skipping, &others].map(|ids| ids.chunks(MAX_HANDLERS_PER_QUERY));
+        for ids in windows.clone().into_iter().flatten() {
             queries.push(self.keyed_query(session, ids, limits.now));
         }
         let mut commands = self.commands(session, "claim deliveries");
@@ -151,7 +161,7 @@ impl Sessions {
         for group in &groups {
             scanned.more |= advance_unkeyed(session, group, &scanned.unkeyed, limits.now);
         }
-        for ids in keyed.chunks(MAX_HANDLERS_PER_QUERY) {
+        for ids in windows.into_iter().flatten() {
             advance_keyed(session, ids, &keys, limits);
         }
         self.scan_heads(session, limits, keyed).await?;
@@ -199,6 +209,8 @@ impl Sessions {
             let began = handler.scanner.walk_began;
             handler.scanner.walks_arrivals = is_full && heads.iter().all(|head| head.due > began);
             handler.scanner.has_followers |= is_full && heads.len() <= PAGE / 2;
+            let is_blocked = |head: &&ScannedKey| head.due > limits.now;
+            handler.scanner.blocked_heads += heads.iter().filter(is_blocked).count();
             offer(heads, handler, limits);
         }
         Ok(())
@@ -256,6 +268,7 @@ impl Sessions {
     /// out `$exists`, and if the `$group` uses only `$first`.
     fn heads_query(&self, id: &HandlerId, after: &str, skips: bool) -> Query<'_> {
         let mut first = doc! { "_id": "$k", "h": { "$first": "$h" }, "l": { "$first": "$l" }, "d": { "$first": "$d" } };
+        first.insert("ro", doc! { "$first": "$ro" });
         let mut heads = self
             .db
             .connections
@@ -363,13 +376,18 @@ fn advance_keyed(
         // So if the query is full while the paging is already in progress, the next query must not skip the unread
         // rows: it starts just after `end`, the last due time that was read, or at `recent` if that is earlier.
         let recent = limits.now.saturating_sub(SCAN_OVERLAP);
+        let scanner = &mut handler.scanner;
+        let leaves_no_gap = scanner.keyed_low_water_mark <= scanner.skipped_to;
+        if scanner.head_cursor.is_none() && (is_full || limits.sweeps && leaves_no_gap) {
+            scanner.skipped_to = recent;
+        }
         let end = end.filter(|_| is_full && handler.scanner.head_cursor.is_some());
         handler.scanner.keyed_low_water_mark =
             end.map_or(recent, |end| end.saturating_add(1).min(recent));
         if is_full {
             if handler.scanner.head_cursor.is_none() {
                 handler.scanner.head_cursor = Some(String::new());
-                handler.scanner.walk_began = limits.now;
+                (handler.scanner.walk_began, handler.scanner.blocked_heads) = (limits.now, 0);
             }
             handler.scanner.has_followers |= has_followers;
         } else if limits.sweeps && handler.scanner.head_cursor.is_none() {
@@ -390,6 +408,7 @@ struct ScannedKey {
     /// if the scan read only the key's head.
     last: i64,
     rows: usize,
+    is_reserved: bool,
 }
 
 fn of_handler(keys: &[RawDocumentBuf], id: &HandlerId) -> Vec<ScannedKey> {
@@ -417,6 +436,7 @@ impl ScannedKey {
             last_due: number_at(document, "end").unwrap_or(i64::MIN),
             last: number_at(document, "n").unwrap_or(i64::MAX),
             rows: number_at(document, "rows").unwrap_or(1),
+            is_reserved: document.get_str("ro").is_ok(),
         })
     }
 
@@ -434,6 +454,8 @@ impl ScannedKey {
                 is_continued: false,
             };
             handler.scanner.offer(candidate, limits.now);
+        } else if self.is_reserved && handler.buckets.active().has(self.bucket) {
+            handler.scanner.block(self.key, self.due, true);
         }
     }
 }

@@ -7,6 +7,20 @@
 //! Keys are normally discovered from the *window*: a limited number of the oldest due deliveries. The window can fill
 //! up with followers of a key that is running, blocked or owned by another worker. The session then starts a *walk*: a
 //! scan of the head of every key, one page at a time.
+//!
+//! After a walk that finds many blocked keys, sweeps *skip* the keyed deliveries that were due before it. Each sweep
+//! saves up a fixed budget, until that covers another walk.
+//!
+//! **Invariant:** a skipped delivery is claimable only if one of these has made a scan find its key.
+//!
+//! | A skipped delivery becomes claimable, because | Rule |
+//! | --- | --- |
+//! | Its key's head becomes due, or is requeued | The head's due time is recent, so the head is not skipped. |
+//! | Its key's run ends | `continue_key` |
+//! | It commits late, or an admin action in any process frees it | The change stream reports that, and `rewind_to` lowers `skipped_to`. |
+//! | The same, but the stream is closed or slow, or the caller cannot wait for it | Such a sweep skips nothing. |
+//! | A stalled worker finishes a reserved head, which no stream reports | Every sweep tries the keys with such heads. |
+//! | The session gains buckets, a pause ends, or a cycle fails | The session replaces this state. |
 
 use std::collections::{HashMap, HashSet, VecDeque};
 
@@ -19,6 +33,11 @@ const MAX_KEYS: usize = 1_000;
 /// Replaces [`MAX_KEYS`] once a walk finds only keys that arrived after it began. Ascending keys would otherwise keep it
 /// from ending, and only its end lets a sweep find overlooked deliveries.
 const MAX_KEYS_OF_ARRIVALS: usize = 10_000;
+/// Sweeps skip deliveries after a walk that has found this many blocked keys.
+const MANY_BLOCKED: usize = 32;
+/// The budget of a sweep for rereading blocked keys, which finds those that were edited by hand.
+const REREAD_KEYS_PER_SWEEP: usize = 64;
+const MIN_SKIPPING_SWEEPS: usize = 60;
 
 #[derive(Debug)]
 pub(crate) struct Scanner {
@@ -39,6 +58,14 @@ pub(crate) struct Scanner {
     pub(crate) walks_arrivals: bool,
     /// Whether the last claim had enough queued keys, and so did not scan for new ones.
     pub(crate) skipped_keys: bool,
+    /// Every keyed delivery that is due before this time has been offered, or will be by the current walk.
+    pub(crate) skipped_to: i64,
+    /// How many heads of the last walk were not due.
+    pub(crate) blocked_heads: usize,
+    /// How many more sweeps start at `skipped_to`.
+    skipping_sweeps: usize,
+    /// The blocked keys whose head is reserved for a stalled worker.
+    reserved: HashSet<OrderingKey>,
     queue: VecDeque<Candidate>,
     queued: HashSet<OrderingKey>,
     /// The keys whose head is not due yet, each with the head's due time.
@@ -67,6 +94,10 @@ impl Default for Scanner {
             walk_began: 0,
             walks_arrivals: false,
             skipped_keys: false,
+            skipped_to: i64::MIN,
+            blocked_heads: 0,
+            skipping_sweeps: 0,
+            reserved: HashSet::new(),
             queue: VecDeque::new(),
             queued: HashSet::new(),
             blocked: HashMap::new(),
@@ -78,7 +109,15 @@ impl Default for Scanner {
 impl Scanner {
     pub(crate) fn rewind_to(&mut self, due: i64) {
         self.unkeyed_low_water_mark = self.unkeyed_low_water_mark.min(due);
-        self.keyed_low_water_mark = self.keyed_low_water_mark.min(due);
+        self.skipped_to = self.skipped_to.min(due);
+        // During a walk, the window would offer every blocked key ahead of new ones. The next walk is cheaper.
+        if due > i64::MIN || self.head_cursor.is_none() || self.blocked_heads < MANY_BLOCKED {
+            self.keyed_low_water_mark = self.keyed_low_water_mark.min(due);
+        }
+    }
+
+    pub(crate) fn is_skipping(&self) -> bool {
+        self.skipping_sweeps > 0
     }
 
     /// Queues a key again after its run has ended, because it may have more deliveries.
@@ -92,15 +131,26 @@ impl Scanner {
         self.offer(candidate, i64::MAX);
     }
 
-    pub(crate) fn sweep(&mut self) {
+    pub(crate) fn sweep(&mut self, may_skip: bool) {
         self.unkeyed_low_water_mark = i64::MIN;
         // Scan the deliveries with a key from the beginning too, to find any that were overlooked. Skip that during a
         // walk over the heads of all keys (`head_cursor` is set). The walk itself finds overlooked deliveries of the
         // keys that it has yet to visit. The first sweep after the walk finds those of the other keys.
         if self.head_cursor.is_none() {
-            self.keyed_low_water_mark = i64::MIN;
+            self.skipping_sweeps = match std::mem::take(&mut self.blocked_heads) {
+                _ if !may_skip => 0,
+                ..MANY_BLOCKED => self.skipping_sweeps.saturating_sub(1),
+                blocked => MIN_SKIPPING_SWEEPS.max(blocked / REREAD_KEYS_PER_SWEEP),
+            };
+            if !self.is_skipping() {
+                self.skipped_to = i64::MIN;
+            }
+            self.keyed_low_water_mark = self.keyed_low_water_mark.min(self.skipped_to);
         }
         self.blocked.clear();
+        for key in std::mem::take(&mut self.reserved) {
+            self.continue_key(key, i64::MIN);
+        }
         self.is_sweeping = self.has_fewer_new_keys(match self.walks_arrivals {
             true => MAX_KEYS_OF_ARRIVALS,
             false => MAX_KEYS,
@@ -152,7 +202,10 @@ impl Scanner {
         }
     }
 
-    pub(crate) fn block(&mut self, key: OrderingKey, until: i64) {
+    pub(crate) fn block(&mut self, key: OrderingKey, until: i64, is_reserved: bool) {
+        if is_reserved {
+            self.reserved.insert(key.clone());
+        }
         self.blocked.insert(key, until);
     }
 

@@ -120,16 +120,16 @@ fn read_scans(row: &PgRow) -> sqlx::Result<Vec<(i16, KeyedResult)>> {
         (row.try_get_unchecked(7)?, row.try_get_unchecked(8)?);
     let (ats, ids): (Vec<Time>, Vec<i64>) = (row.try_get_unchecked(9)?, row.try_get_unchecked(10)?);
     let heads: Vec<i64> = row.try_get_unchecked(11)?;
-    let foreign_keys: Vec<Option<i64>> = row.try_get_unchecked(12)?;
-    let counts = rows.into_iter().zip(owned).zip(heads).zip(foreign_keys);
+    let blocked_keys: Vec<Option<i64>> = row.try_get_unchecked(12)?;
+    let counts = rows.into_iter().zip(owned).zip(heads).zip(blocked_keys);
     let scans = counts.zip(ats.into_iter().zip(ids));
     let scans = scans.map(
-        |((((rows, owned), heads), foreign_keys), (at, id))| KeyedResult {
+        |((((rows, owned), heads), blocked_keys), (at, id))| KeyedResult {
             rows: count(rows),
             owned: count(owned),
             last: Cursor { at: at.into(), id },
             heads: count(heads),
-            foreign_keys: foreign_keys.map_or(0, count),
+            blocked_keys: blocked_keys.map_or(0, count),
         },
     );
     Ok(handlers.into_iter().zip(scans).collect())

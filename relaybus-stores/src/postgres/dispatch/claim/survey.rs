@@ -2,6 +2,8 @@
 //! deliveries, scans start at these marks to skip the dead index entries. The query that computes the marks is called
 //! the *survey*, and the module `low_water_marks` documents their invariant.
 //!
+//! Beside many blocked keys, the session runs the survey too, but uses only its report of changes (rule 9 of `scanner`).
+//!
 //! These still get slower as the tables grow: a worker's first claim of a key; claims of keys with retried or backfilled deliveries;
 //! claims beside a delivery that stays due; and polls of a scheduled handler with a backlog, or of a worker that stands by.
 
@@ -15,7 +17,7 @@ use sqlx::postgres::PgRow;
 use crate::postgres::dispatch::Sessions;
 use crate::postgres::dispatch::lease::session::PostgresSession;
 use crate::postgres::dispatch::scan::key_marks::KeyMarks;
-use crate::postgres::dispatch::scan::low_water_marks::LowWaterMarks;
+use crate::postgres::dispatch::scan::low_water_marks::{FULL_EVERY, LowWaterMarks};
 use crate::postgres::encoding::args::Binds;
 
 impl Sessions {
@@ -34,34 +36,63 @@ impl Sessions {
         //   the marks are pending again.
         let are_doubtful: bool =
             std::mem::take(&mut session.connection.is_new) || session.in_flight.uncertain;
-        if are_doubtful || !session.vacuum.horizon.is_held_back {
+        let is_held_back: bool = session.vacuum.horizon.is_held_back;
+        let handlers: Vec<usize> = match is_held_back {
+            true => (0..session.handlers.len()).collect(),
+            false => session.scanner.skipping(),
+        };
+        let (own, other) = match is_held_back {
+            true => (&session.vacuum.marks, &session.vacuum.watch),
+            false => (&session.vacuum.watch, &session.vacuum.marks),
+        };
+        let is_due = request.sweep || own.as_ref().is_none_or(|own| own.are_stale(request.now));
+        if are_doubtful || handlers.is_empty() || session.vacuum.horizon.is_backing_off() {
             return self.drop_marks(session);
         }
-        let is_stale = |marks: &LowWaterMarks| marks.are_stale(request.now);
-        if (request.sweep || session.vacuum.marks.as_ref().is_none_or(is_stale))
-            && let Err(error) = self.survey(session, request.now).await
-        {
-            tracing::warn!(error = %Escaped(&error), "could not skip the completed deliveries that vacuum cannot remove yet: claims are slower until the next attempt");
+        if other.is_some() {
+            self.drop_marks(session);
+        }
+        if is_due && let Err(error) = self.survey(session, handlers, request.now).await {
+            tracing::warn!(error = %Escaped(&error), "could not skip the blocked deliveries, or the completed deliveries that vacuum cannot remove yet: claims are slower until the next attempt");
             session.vacuum.horizon.back_off();
             self.drop_marks(session);
         }
     }
 
-    async fn survey(&self, session: &mut PostgresSession, now: Timestamp) -> sqlx::Result<()> {
-        let ids: Vec<i16> = session.handlers.iter().map(|own| own.id).collect();
-        let marks: &mut LowWaterMarks = session.vacuum.marks.get_or_insert_default();
-        let binds: Binds = marks.survey(Some(ids), now);
+    async fn survey(
+        &self,
+        session: &mut PostgresSession,
+        handlers: Vec<usize>,
+        now: Timestamp,
+    ) -> sqlx::Result<()> {
+        let ids = Vec::from_iter(handlers.iter().map(|&index| session.handlers[index].id));
+        let is_held_back: bool = session.vacuum.horizon.is_held_back;
+        let (marks, full_every) = match is_held_back {
+            true => (&mut session.vacuum.marks, FULL_EVERY),
+            false => (&mut session.vacuum.watch, session.scanner.reread_interval()),
+        };
+        let marks: &mut LowWaterMarks = marks.get_or_insert_default();
+        let binds: Binds = marks.survey(Some(ids), now, full_every);
         let rows: Vec<PgRow> = session.connection.rows(&self.db.sql.survey, binds).await?;
         *marks = marks.after(rows.first().ok_or(sqlx::Error::RowNotFound)?, now)?;
-        session.vacuum.key_marks.keep_for(&marks.server);
-        for (index, own) in session.handlers.iter().enumerate() {
-            session.scanner.set_mark(index, marks.of(own.id));
+        for index in handlers {
+            let mark = marks.of(session.handlers[index].id);
+            match is_held_back {
+                true => session.scanner.set_mark(index, mark),
+                false => session.scanner.watch(index, mark.map(|mark| mark.changed)),
+            }
         }
-        self.count_marks().get_or_insert_default();
+        if is_held_back {
+            session.vacuum.key_marks.keep_for(&marks.server);
+            self.count_marks().get_or_insert_default();
+        }
         Ok(())
     }
 
     pub(crate) fn drop_marks(&self, session: &mut PostgresSession) {
+        if session.vacuum.watch.take().is_some() {
+            (0..session.handlers.len()).for_each(|index| session.scanner.watch(index, None));
+        }
         if session.vacuum.marks.take().is_some() {
             session.vacuum.key_marks = KeyMarks::default();
             (0..session.handlers.len()).for_each(|index| session.scanner.set_mark(index, None));

@@ -187,10 +187,9 @@ impl Sessions {
         }
         let hidden: bool = first.try_get("open_hidden").map_err(failed)?;
         let age: Option<f64> = first.try_get("open_age").map_err(failed)?;
-        let open_for =
-            (!hidden).then(|| Duration::try_from_secs_f64(age.unwrap_or(0.0)).unwrap_or_default());
+        let open_for = Duration::try_from_secs_f64(age.unwrap_or(0.0)).unwrap_or_default();
         session.takeover.expired = self.expired_of(&others, steady);
-        session.scanner.look_back_to(now, open_for);
+        session.scanner.look_back_to(now, open_for, hidden);
         Ok((tables, reports, first.try_get("silent").map_err(failed)?))
     }
 

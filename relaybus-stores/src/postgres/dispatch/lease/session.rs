@@ -359,6 +359,8 @@ pub(crate) struct VacuumState {
     /// The low-water marks at which scans start. Present only while vacuum is held back.
     pub(crate) marks: Option<LowWaterMarks>,
     pub(crate) key_marks: KeyMarks,
+    /// The state of the surveys that only watch for changes, beside many blocked keys. Absent while there are `marks`.
+    pub(crate) watch: Option<LowWaterMarks>,
 }
 
 /// Returns a lease's values for the columns `key` (the hash of its ordering key) and `claims` (its fencing counter).

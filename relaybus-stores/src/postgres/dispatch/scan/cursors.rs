@@ -13,10 +13,11 @@ use super::plan::{
 /// on keys, so the scan should be as small as possible. The limit cannot be 0: `record_keyed` would treat the scan as
 /// skipped, and every cycle would report that more deliveries may be due.
 const ROWS_BESIDE_KEYS: usize = 1;
-/// A key lookup, which reads one head after another from the index on keys, also visits the keys in other sessions'
-/// lanes (*foreign* keys). That pays off only if those keys are few. So the lookup replaces the scan by due time only
-/// if that scan read more than this many rows per foreign key.
-const ROWS_PER_FOREIGN_KEY: usize = 8;
+/// A key lookup, which reads one head after another from the index on keys, also visits blocked keys and those in other
+/// sessions' lanes. So it replaces the scan by due time only if that scan read more than this many rows per such key.
+const ROWS_PER_BLOCKED_KEY: usize = 8;
+/// From this many blocked keys on, scans skip their deliveries.
+const MANY_KEYS: usize = 256;
 /// When claimable keys are sought in the index on keys, this many more keys are read than the handler has free slots,
 /// because some of them will be in flight or not yet due.
 const SPARE_KEYS: usize = 2;
@@ -29,6 +30,9 @@ pub(crate) enum FindKeys {
     /// Read the head of each key from the index on keys, because scans by due time find only followers of blocked keys.
     /// This lasts until the next sweep.
     OneByOne,
+    /// Scan by due time, but skip what earlier sweeps have read, because many keys are blocked (rule 9 of `scanner`).
+    /// This lasts until a whole sweep reads few rows.
+    Skipping,
 }
 
 /// The scan positions in one handler's deliveries. Normal cycles continue from the cursors `unkeyed` and `keyed`.
@@ -55,12 +59,18 @@ pub(crate) struct Cursors {
     pub(crate) find_keys: FindKeys,
     pub(crate) next_keys: NextKeys,
     pub(crate) mark: Option<LowWaterMark>,
+    /// Whether surveys report the changes to this handler's old deliveries, although it has no `mark`.
+    pub(crate) is_watched: bool,
+    /// Whether the current sweep has begun at the first keyed delivery.
+    is_whole_sweep: bool,
+    /// The keyed rows that the last whole sweep has read, and the blocked keys among them.
+    pub(crate) swept_rows: usize,
+    blocked_keys: usize,
     /// Scans of keyed deliveries skip everything up to this position, because a sweep found each delivery there claimed
-    /// or blocked. It advances only while vacuum is held back (`mark` is set), when rereading that range would visit
-    /// many dead index entries.
+    /// or blocked. It advances only while surveys report the changes before it (`mark` or `is_watched`).
     passed: Cursor,
-    /// The upper limit for `passed` during the current sweep. While `mark` is set, it lies shortly before the sweep's
-    /// start time, so that later scans still read the most recent keyed deliveries.
+    /// The upper limit for `passed` during the current sweep. It lies before the sweep's start time, so that later
+    /// scans still read the most recent keyed deliveries.
     may_pass: Cursor,
 }
 
@@ -82,13 +92,31 @@ impl Cursors {
             keys: 0,
         },
         mark: None,
+        is_watched: false,
+        is_whole_sweep: false,
+        swept_rows: 0,
+        blocked_keys: 0,
         passed: Cursor::START,
         may_pass: Cursor::START,
     };
 
     pub(crate) fn set_mark(&mut self, mark: Option<LowWaterMark>) {
+        if self.find_keys == FindKeys::Skipping {
+            self.stop_skipping();
+        }
         self.mark = mark;
         self.rewind(mark.map_or(NO_MARK, |mark| mark.changed));
+    }
+
+    /// Records from which due time on a survey has found changes, or with `None`, that the surveys have ended.
+    pub(crate) fn watch(&mut self, changed: Option<Timestamp>) {
+        self.is_watched = changed.is_some();
+        self.rewind(changed.unwrap_or(NO_MARK));
+    }
+
+    fn stop_skipping(&mut self) {
+        self.find_keys = FindKeys::ByDueTime;
+        self.watch(None);
     }
 
     /// Makes the next sweep reread the keyed deliveries that are due at `to` or later. Without this call, a sweep may
@@ -102,17 +130,34 @@ impl Cursors {
         self.swept_unkeyed.is_some() || self.swept_keyed.is_some()
     }
 
+    /// Whether normal cycles have more keys to look up.
+    pub(crate) fn has_next_keys(&self) -> bool {
+        self.next_keys.after.is_some() && self.find_keys != FindKeys::Skipping
+    }
+
     pub(crate) fn is_partly_swept(&self) -> bool {
         let is_whole = |from: Option<Cursor>| from == Some(Cursor::START);
         let is_unkeyed_whole = self.is_scheduled || is_whole(self.swept_unkeyed);
         self.is_being_swept() && !(is_unkeyed_whole && is_whole(self.swept_keyed))
     }
 
-    pub(crate) fn begin_sweep(&mut self, may_pass: Timestamp) {
-        self.may_pass = Cursor::before(self.mark.map_or(NO_MARK, |_| may_pass));
+    pub(crate) fn begin_sweep(&mut self, before_now: Timestamp, recent: Cursor) {
+        self.may_pass = match self.is_watched {
+            true => recent,
+            false => Cursor::before(self.mark.map_or(NO_MARK, |_| before_now)),
+        };
         self.swept_unkeyed = (!self.is_scheduled).then_some(Cursor::START);
         self.swept_keyed = Some(Cursor::START);
-        self.find_keys = FindKeys::ByDueTime;
+        // The server's `-infinity` is decoded as a little more than `NO_MARK`.
+        self.is_whole_sweep = self.passed.at.as_micros() < NO_MARK.as_micros() / 2;
+        if self.is_whole_sweep {
+            (self.swept_rows, self.blocked_keys) = (0, 0);
+        }
+        if self.find_keys != FindKeys::Skipping {
+            self.find_keys = FindKeys::ByDueTime;
+        } else if self.is_whole_sweep {
+            self.next_keys.after.get_or_insert(i64::MIN);
+        }
     }
 
     pub(crate) fn plan(
@@ -126,11 +171,11 @@ impl Cursors {
         // A keyed scan also reads rows in other sessions' lanes, which this session cannot claim. To compensate,
         // multiply the row limit by the ratio of all lanes to this session's lanes.
         let others = LANES.div_ceil(free.lanes.max(1));
+        let rows = (self.keyed_rows * others).min(KEYED_ROWS.1);
         let (keyed_rows, after) = match self.find_keys {
-            FindKeys::ByDueTime => (
-                (self.keyed_rows * others).min(KEYED_ROWS.1),
-                self.next_keys.after,
-            ),
+            FindKeys::ByDueTime => (rows, self.next_keys.after),
+            // If the blocked keys have many followers each, the lookups reach a free key long before the sweep's scan.
+            FindKeys::Skipping => (rows, self.next_keys.after.filter(|_| pass == Pass::Sweep)),
             // This mode reads the heads of the ordering keys in key order. After the last key, it starts again from the
             // first.
             FindKeys::OneByOne => (
@@ -218,17 +263,30 @@ impl Cursors {
         if self.find_keys == FindKeys::OneByOne {
             // In this mode, keys are found through the index on keys instead of by this scan, so the cursor does not
             // move. That lookup reports separately whether more deliveries are due.
+            if self.next_keys.after.is_some() && self.next_keys.keys >= 2 * MAX_KEYS {
+                // Even the largest lookup has found only blocked keys.
+                (self.find_keys, self.swept_keyed) = (FindKeys::Skipping, Some(Cursor::START));
+                return true;
+            }
             return is_cut;
+        }
+        let blocked_keys = found.scan.map_or(0, |scan| scan.blocked_keys);
+        if cycle.pass == Pass::Sweep && self.is_whole_sweep {
+            self.swept_rows += rows;
+            self.blocked_keys += blocked_keys;
+            if self.blocked_keys >= MANY_KEYS && self.mark.is_none() {
+                self.find_keys = FindKeys::Skipping;
+            }
         }
         if rows >= range.rows && heads == 0 {
             self.keyed_rows = (self.keyed_rows * 2).min(KEYED_ROWS.1);
-            let foreign_keys = found.scan.map_or(0, |scan| scan.foreign_keys);
             // If even the largest scan finds only followers of blocked keys, switch to reading each key's head from the
             // index on keys. Do not switch while vacuum is held back (`mark` is set), because visiting every key would
             // then read all dead index entries.
             if self.mark.is_none()
+                && self.find_keys == FindKeys::ByDueTime
                 && range.rows >= KEYED_ROWS.1
-                && foreign_keys * ROWS_PER_FOREIGN_KEY < range.rows
+                && blocked_keys * ROWS_PER_BLOCKED_KEY < range.rows
             {
                 self.find_keys = FindKeys::OneByOne;
                 // Start at the first ordering key only if no earlier lookup has left a position to continue from.
@@ -246,14 +304,34 @@ impl Cursors {
         } else {
             is_full.then_some(end)
         };
-        match cycle.pass {
-            Pass::Normal => self.keyed = next.unwrap_or(cycle.caught_up_cursor),
-            Pass::Sweep => {
+        self.advance_keyed(next, heads == 0, cycle);
+        is_full || is_cut
+    }
+
+    /// Moves the cycle's cursor to `next`, which is `None` at the end of the due deliveries.
+    fn advance_keyed(&mut self, next: Option<Cursor>, is_blocked: bool, cycle: &CycleResult) {
+        let skips = self.find_keys == FindKeys::Skipping;
+        match (cycle.pass, next) {
+            (Pass::Normal, Some(next))
+                if skips && is_blocked && cycle.can_sweep && next < cycle.recent =>
+            {
+                // New deliveries go first, and the sweep reads the rows before them.
+                self.swept_keyed = Some(self.swept_keyed.map_or(next, |swept| swept.min(next)));
+                self.keyed = cycle.recent;
+            }
+            (Pass::Normal, None) if skips => self.keyed = cycle.recent,
+            (Pass::Normal, _) => self.keyed = next.unwrap_or(cycle.caught_up_cursor),
+            (Pass::Sweep, _) => {
                 self.swept_keyed = next;
                 self.passed = next.unwrap_or(Cursor::END).min(self.may_pass);
+                if skips && next.is_none() {
+                    self.next_keys = NextKeys::default();
+                    if self.swept_rows < MANY_KEYS && self.is_whole_sweep {
+                        self.stop_skipping();
+                    }
+                }
             }
         }
-        is_full || is_cut
     }
 }
 
@@ -263,6 +341,10 @@ pub(crate) struct CycleResult {
     /// The cursor for the next scan of a handler whose scan has reached the end of its due deliveries. It lies in the
     /// past, so that deliveries which commit late are still found: see `Scanner::caught_up_cursor`.
     pub(crate) caught_up_cursor: Cursor,
+    /// See `Scanner::recent`.
+    pub(crate) recent: Cursor,
+    /// `false` while sweeps back off after a failure.
+    pub(crate) can_sweep: bool,
     /// Whether a limit of the claim cut the unkeyed scan short. `is_keyed_cut` is the same for the keyed scan.
     pub(crate) is_unkeyed_cut: bool,
     pub(crate) is_keyed_cut: bool,

@@ -35,6 +35,11 @@ impl Horizon {
         (self.checked, self.next_id) = (Some((instant(), CHECK_EVERY)), next_id);
     }
 
+    pub(crate) fn is_backing_off(&self) -> bool {
+        self.checked
+            .is_some_and(|(_, wait)| wait == FAILURE_BACKOFF)
+    }
+
     pub(crate) fn back_off(&mut self) {
         (self.checked, self.is_held_back) = (Some((instant(), FAILURE_BACKOFF)), false);
     }

@@ -33,7 +33,7 @@ pub(crate) const NO_MARK: Timestamp = Timestamp::from_micros(i64::MIN);
 const MARGIN: Duration = Duration::from_secs(1);
 /// A survey normally moves the low-water marks forward from their old values. At this interval it recomputes them from
 /// the beginning, which picks up rows that were edited by hand.
-const FULL_EVERY: Duration = Duration::from_secs(300);
+pub(crate) const FULL_EVERY: Duration = Duration::from_secs(300);
 /// A survey (the query that computes the low-water marks) must look at deliveries that were uncommitted during the
 /// previous one. The first survey cannot know their ids, and assumes that they are among this many most recently
 /// allocated delivery ids.
@@ -56,7 +56,7 @@ pub(crate) struct LowWaterMarks {
     sessions: Option<Timestamp>,
     /// Surveys detect admin actions by counting the steps in the audit log, from the entry with this number on. The
     /// first survey chooses a number at or below the oldest unfinished action, which may still requeue deliveries.
-    /// Later surveys keep the number, so that their counts are comparable.
+    /// Later surveys keep the number until the next periodic full one, so that their counts are comparable.
     first_action: Option<i64>,
     /// How many steps (transactions) the admin actions from `first_action` on have committed. A step can make
     /// deliveries pending before the marks, so when this count changes, the marks are recomputed from the beginning.
@@ -96,9 +96,15 @@ impl LowWaterMarks {
 
     /// Returns the binds of the query that recomputes the marks of the `wanted` handlers, or of all handlers for
     /// `None`.
-    pub(crate) fn survey(&mut self, wanted: Option<Vec<i16>>, now: Timestamp) -> Binds {
-        if self.went_back(now) || now.since(self.full_at) >= FULL_EVERY {
+    pub(crate) fn survey(
+        &mut self,
+        wanted: Option<Vec<i16>>,
+        now: Timestamp,
+        full_every: Duration,
+    ) -> Binds {
+        if self.went_back(now) || now.since(self.full_at) >= full_every {
             (self.steps, self.sessions, self.full_at) = (None, None, now);
+            self.first_action = None;
         }
         let (writers, numbers): (Vec<i64>, Vec<i64>) = self.writers.iter().unzip();
         self.bind(

@@ -249,10 +249,9 @@ pub(crate) struct KeyedResult {
     pub(crate) last: Cursor,
     /// The number of keys whose head could be claimed, whether or not it got a slot.
     pub(crate) heads: usize,
-    /// How many distinct ordering keys among the scanned rows belong to other sessions' lanes. A [`KeyLookup`] would
-    /// have to visit those keys without being able to claim them, so it replaces the scan by due time only if they are
-    /// few. Counted only for a scan with the maximum row limit.
-    pub(crate) foreign_keys: usize,
+    /// How many distinct ordering keys among the scanned rows are blocked, if no key can be claimed. A scan with the
+    /// maximum row limit also counts the keys in other sessions' lanes.
+    pub(crate) blocked_keys: usize,
 }
 
 impl KeyedResult {

@@ -33,6 +33,19 @@
 //!    of lanes, and if a freed key is not claimed between two sweeps.
 //! 8. *Do not try a light claim while a handler is behind on its keys*, so that a backlog or a busy key does not pay for
 //!    two statements in each cycle. Beside many blocked rows, sweeps do not try it either (`blocked_rows`).
+//! 9. *Read many blocked keys once.* Beside hundreds of blocked keys, a handler's scans skip what earlier sweeps have
+//!    read, as in rule 7, and its normal turns leave old blocked rows to the sweep. The rest of the sweep has a fixed
+//!    budget, which it saves up until it can read all rows again.
+//!
+//! **Invariant of rule 9:** a skipped delivery is claimable only if one of these has made a scan find its key.
+//!
+//! | A skipped delivery becomes claimable, because | Rule |
+//! | --- | --- |
+//! | Its key's head becomes due, or is requeued | The head's due time is recent, so the head is not skipped. |
+//! | Its key's run ends | Rule 6 |
+//! | It commits late, or an admin action in any process frees it | The survey before the next sweep moves that sweep back (`low_water_marks`). |
+//! | The session gains lanes, or a pause ends | `restart_scans` |
+//! | A response or the connection is lost, or the survey fails | The session stops skipping until a new survey succeeds. |
 //!
 //! No delivery is starved: a claimable delivery is either ahead of a cursor or is reached by the next sweep. The
 //! randomized tests in `starvation_tests` check this.
@@ -46,7 +59,7 @@ use std::time::Duration;
 use relaybus::clock::Timestamp;
 
 use super::blocked_rows::BlockedRows;
-use super::cursors::{Cursors, CycleResult};
+use super::cursors::{Cursors, CycleResult, FindKeys};
 use super::low_water_marks::{LowWaterMark, NO_MARK};
 use super::plan::{
     Capacity, ClaimOptions, ContinuedKey, Cursor, HandlerScan, KEYED_ROWS, KeyedResult, MAX_KEYS,
@@ -74,6 +87,9 @@ const FAIR_ROWS: usize = 20;
 const KEYED_CHECK_EVERY: u8 = 8;
 /// The most freed keys (keys whose run has ended) that a session remembers in order to claim them directly.
 const MAX_FREED: usize = 1_024;
+/// The budget for rereading skipped rows, which finds those that were edited by hand.
+const REREAD_ROWS_PER_SECOND: usize = 64;
+const MIN_REREAD_INTERVAL: Duration = Duration::from_secs(60);
 
 /// A session's scan state: how far each handler's deliveries have been scanned, and what to scan next.
 #[derive(Debug, Default)]
@@ -102,6 +118,8 @@ pub(crate) struct Scanner {
     keyed_checks_skipped: u8,
     /// The start of the oldest transaction that was open at the last sweep, minus a safety margin. `None` if unknown.
     open_since: Option<Timestamp>,
+    /// Whether `open_since` may overlook transactions, such as those of other users.
+    has_hidden_transactions: bool,
     /// The keys, by handler index and key, whose run has ended and that no claim has continued since. Their next
     /// deliveries may lie before the scan cursor, so they are claimed directly. The value is the key's lane, and
     /// whether a sweep has begun since the key was freed.
@@ -191,8 +209,9 @@ impl Scanner {
                     self.handlers[handler].rewind(NO_MARK);
                 }
             }
+            let recent = self.recent(claim.now);
             for handler in &mut self.handlers {
-                handler.begin_sweep(claim.now.before(LOOK_BACK_MARGIN));
+                handler.begin_sweep(claim.now.before(LOOK_BACK_MARGIN), recent);
             }
         }
         // While claims are full, a normal cycle follows each sweep cycle, so that new deliveries need not wait until
@@ -239,6 +258,8 @@ impl Scanner {
         let cycle = CycleResult {
             pass: plan.pass,
             caught_up_cursor: self.caught_up_cursor(plan.now),
+            recent: self.recent(plan.now),
+            can_sweep: !self.sweep.has_failed(),
             is_unkeyed_cut: result.unkeyed >= plan.limit || result.unkeyed > claimed,
             is_keyed_cut: scanned >= plan.keyed_limit(),
         };
@@ -273,7 +294,7 @@ impl Scanner {
             || self.unseen > 0
             || result.is_light && self.leaves_freed_keys(plan)
             || self.sweep.is_running
-            || all.any(|handler| handler.next_keys.after.is_some())
+            || all.any(Cursors::has_next_keys)
     }
 
     /// Whether a normal cycle had no room to look up all freed keys of its handlers.
@@ -321,14 +342,37 @@ impl Scanner {
     /// the start of the oldest open transaction. A delivery that commits later either lies after this cursor or is
     /// found by the next sweep.
     fn caught_up_cursor(&self, now: Timestamp) -> Cursor {
-        let from = self.open_since.unwrap_or_else(|| now.before(LOOK_BACK));
-        Cursor::new(from.min(now), 0)
+        let known = self.open_since.filter(|_| !self.has_hidden_transactions);
+        Cursor::before(known.unwrap_or_else(|| now.before(LOOK_BACK)).min(now))
     }
 
-    /// Records the age of the oldest open transaction, or `None` if it is unknown. It determines how far back scans
-    /// start.
-    pub(crate) fn look_back_to(&mut self, now: Timestamp, open_for: Option<Duration>) {
-        self.open_since = open_for.map(|age| now.before(age.saturating_add(LOOK_BACK_MARGIN)));
+    /// Replaces `caught_up_cursor` under rule 9. It covers only the visible transactions, and at most `LOOK_BACK`.
+    fn recent(&self, now: Timestamp) -> Cursor {
+        let from = self.open_since.unwrap_or(NO_MARK);
+        Cursor::before(from.clamp(now.before(LOOK_BACK), now.before(LOOK_BACK_MARGIN)))
+    }
+
+    /// Records the age of the oldest visible transaction, which determines how far back scans start.
+    pub(crate) fn look_back_to(&mut self, now: Timestamp, age: Duration, has_hidden: bool) {
+        self.open_since = Some(now.before(age.saturating_add(LOOK_BACK_MARGIN)));
+        self.has_hidden_transactions = has_hidden;
+    }
+
+    /// The handlers under rule 9.
+    pub(crate) fn skipping(&self) -> Vec<usize> {
+        let skips = |&index: &usize| self.handlers[index].find_keys == FindKeys::Skipping;
+        (0..self.handlers.len()).filter(skips).collect()
+    }
+
+    /// How long the budget takes to cover the skipped rows.
+    pub(crate) fn reread_interval(&self) -> Duration {
+        let watched = self.handlers.iter().filter(|handler| handler.is_watched);
+        let rows: usize = watched.map(|handler| handler.swept_rows).sum();
+        Duration::from_secs((rows / REREAD_ROWS_PER_SECOND) as u64).max(MIN_REREAD_INTERVAL)
+    }
+
+    pub(crate) fn watch(&mut self, handler: usize, changed: Option<Timestamp>) {
+        self.handlers[handler].watch(changed);
     }
 
     pub(crate) fn has_failed_sweep(&self) -> bool {
@@ -353,11 +397,11 @@ impl Scanner {
     }
 
     /// Whether another cycle must follow to claim the keys whose run has ended (`freed`). A sweep cycle does not claim
-    /// these keys directly. If their handler has a low-water mark, the sweep's scan can miss them too, because it skips
+    /// these keys directly. Under rules 7 and 9, the sweep's scan can miss them too, because it skips
     /// the keyed deliveries that earlier sweeps have seen.
     pub(crate) fn has_skipped_keys(&self) -> bool {
-        let is_marked = |&(handler, _): &(usize, i64)| self.handlers[handler].mark.is_some();
-        self.last == Pass::Sweep && self.freed.keys().any(is_marked)
+        let mut handlers = self.freed.keys().map(|&(index, _)| &self.handlers[index]);
+        self.last == Pass::Sweep && handlers.any(|one| one.mark.is_some() || one.is_watched)
     }
 
     /// Moves the cursor back before an unkeyed delivery that was released with its due time unchanged, so that the next

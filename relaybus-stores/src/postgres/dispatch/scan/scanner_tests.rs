@@ -5,7 +5,6 @@ use std::ops::Range;
 use relaybus::store::LANES;
 
 use super::*;
-use crate::postgres::dispatch::scan::cursors::FindKeys;
 use crate::postgres::dispatch::scan::plan::{HandlerResult, ScanRange};
 
 const LIMIT: usize = 100;
@@ -35,7 +34,7 @@ fn followers(scan: &HandlerScan) -> HandlerResult {
         owned: rows,
         last: cursor(0),
         heads: 0,
-        foreign_keys: 0,
+        blocked_keys: 0,
     };
     HandlerResult {
         scan: Some(scan),
@@ -134,7 +133,7 @@ fn after_a_full_scan_the_next_scan_starts_after_its_last_row() {
 fn after_a_partial_scan_the_next_scan_starts_before_the_oldest_open_transaction() {
     let mut turns = Turns::begun(1);
     let open_for = Duration::from_millis(500);
-    turns.0.look_back_to(at(1), Some(open_for));
+    turns.0.look_back_to(at(1), open_for, false);
     assert!(!turns.take(1, |_| unkeyed(3, -50)).1, "that was all");
     let from = turns.next(2).1.map(|range| range.from.at);
     assert_eq!(from, Some(at(1 - 1_500)));

@@ -203,7 +203,7 @@ impl World {
                 owned: keyed.iter().filter(owned).count(),
                 last: self.cursor(last),
                 heads: heads.len(),
-                foreign_keys: 0,
+                blocked_keys: 0,
             });
             keys = heads;
             let mut both: Vec<(usize, i64)> = unkeyed.into_iter().enumerate().collect();

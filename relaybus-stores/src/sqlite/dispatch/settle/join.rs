@@ -1,99 +1,89 @@
 //! Makes delayed deliveries join their keys.
 //!
 //! Workers have no lanes here, so two of them can each claim a delayed delivery of one key. To keep those in order, a
-//! worker first joins the earlier deliveries of its handler, whoever has claimed them. The claimant never starts such
+//! worker also joins the earlier deliveries of its handler, whoever has claimed them. The claimant never starts such
 //! a delivery, and its own join then matches nothing.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet, HashSet};
 
 use relaybus::Result;
-use relaybus::store::{Lease, Settlement, Verdict};
+use relaybus::store::{Settlement, Verdict};
+use serde_json::json;
 use sqlx::Row;
+use sqlx::sqlite::SqliteRow;
 
 use crate::ids::encode_id;
-use crate::sqlite::connection::call::Call;
 use crate::sqlite::dispatch::Sessions;
-use crate::sqlite::encoding::args::Binds;
-use crate::sqlite::sql::CallPosition;
+use crate::sqlite::encoding::args::{Binds, json_array, json_list};
 
-/// A delivery that is due to join its key.
-pub(super) struct Joining {
-    /// The event's id, as it is stored.
-    id: Vec<u8>,
-    key: String,
+/// A delivery that is due to join its key. The fields are in the order of the joins.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct Joining<'a> {
     due_at: i64,
-}
-
-impl Joining {
-    pub(super) fn of(lease: &Lease, key: &str) -> Self {
-        Self {
-            id: encode_id(lease.event_id.as_str()),
-            key: key.to_owned(),
-            due_at: lease.due_at.as_micros(),
-        }
-    }
+    seq: i64,
+    handler: &'a str,
+    /// The event's stored id, in hexadecimal.
+    id: String,
+    key: String,
 }
 
 impl Sessions {
-    /// Joins each handler's deliveries up to the last join in `settlements`, unless `session` holds them all.
-    pub(super) async fn join_earlier(
-        &self,
-        session: i64,
-        settlements: &[Settlement],
-    ) -> Result<()> {
-        let joins = settlements
+    /// Applies the joins in `settlements`, and those of their handlers' earlier deliveries, in one transaction.
+    pub(super) async fn join(&self, settlements: &[Settlement]) -> Result<()> {
+        let own = settlements
             .iter()
-            .filter(|one| matches!(one.verdict, Verdict::Join { .. }));
-        let last_joins =
-            BTreeMap::from_iter(joins.map(|one| (one.lease.handler.as_str(), &one.lease)));
-        for (handler, last) in last_joins {
+            .filter_map(|Settlement { lease, verdict, .. }| {
+                let Verdict::Join { key } = verdict else {
+                    return None;
+                };
+                Some(Joining {
+                    due_at: lease.due_at.as_micros(),
+                    seq: lease.position,
+                    handler: lease.handler.as_str(),
+                    id: hex::encode(encode_id(lease.event_id.as_str())),
+                    key: key.as_str().to_owned(),
+                })
+            });
+        let mut joins: BTreeSet<Joining<'_>> = own.collect();
+        if joins.is_empty() {
+            return Ok(());
+        }
+        let last_joins = joins.iter().map(|one| (one.handler, (one.due_at, one.seq)));
+        for (handler, (due_at, seq)) in BTreeMap::from_iter(last_joins) {
             let binds = Binds::default()
                 .with("handler", handler)
-                .with("due_at", last.due_at.as_micros())
-                .with("seq", last.position);
+                .with("due_at", due_at)
+                .with("seq", seq);
+            let read = |row: &SqliteRow| {
+                Ok(Joining {
+                    due_at: row.try_get("due_at")?,
+                    seq: row.try_get("seq")?,
+                    handler,
+                    id: hex::encode(row.try_get::<&[u8], _>("id")?),
+                    key: row.try_get("key")?,
+                })
+            };
             let earlier = self
                 .db
                 .connections
-                .read_all(&self.db.sql.fixed.unjoined, binds, |row| {
-                    let (id, key, due_at) = (
-                        row.try_get("id")?,
-                        row.try_get("key")?,
-                        row.try_get("due_at")?,
-                    );
-                    Ok((
-                        Joining { id, key, due_at },
-                        row.try_get::<Option<i64>, _>("session")?,
-                    ))
-                });
-            let earlier = earlier.await?;
-            if earlier.iter().any(|(_, holder)| *holder != Some(session)) {
-                let count = earlier.len();
-                let calls = earlier.into_iter().enumerate();
-                let calls = calls.map(|(index, (one, _))| {
-                    self.join_call(handler, one, CallPosition::of(index, count))
-                });
-                self.db
-                    .connections
-                    .write("order delayed deliveries", calls.collect())
-                    .await?;
-            }
+                .read_all(&self.db.sql.fixed.unjoined, binds, read);
+            joins.extend(earlier.await?);
         }
-        Ok(())
-    }
-
-    pub(super) fn join_call(&self, handler: &str, one: Joining, position: CallPosition) -> Call {
+        // A delivery is listed twice if another worker has moved its event since the claim.
+        let (mut deliveries, mut events) = (HashSet::new(), HashSet::new());
+        let joins = joins
+            .iter()
+            .filter(|one| deliveries.insert((&one.id, one.handler)));
+        let joins: Vec<&Joining<'_>> = joins.collect();
+        let ids = joins.iter().map(|one| one.id.as_str());
+        let rows = joins
+            .iter()
+            .map(|one| json!([one.id, one.handler, one.key, one.due_at]));
         let binds = Binds::default()
-            .with("id", one.id)
-            .with("due_at", one.due_at)
-            .with("keys.handler", handler)
-            .with("keys.key", one.key);
-        let [begin, commit] = position.parts();
-        Call::new(
-            &self
-                .db
-                .sql
-                .variant("join_key", &[begin, ("keys", 1), commit]),
-            binds,
-        )
+            .with("ids", json_list(ids.filter(|id| events.insert(*id))))
+            .with("joins", json_array(rows));
+        let (connections, statement) = (&self.db.connections, &self.db.sql.fixed.join_keys);
+        let written = connections.write_one("order delayed deliveries", statement, binds);
+        written.await.map(drop)
     }
 }

@@ -17,12 +17,11 @@ use relaybus::store::operate::{ErrorId, Failure};
 use relaybus::store::{Completed, Settled, Settlement, Verdict};
 use relaybus::{Error, Result, clock::Timestamp, observe::ErrorInfo, registry::HandlerId};
 
-use self::join::Joining;
 use super::Sessions;
 use super::claim::result::UnreadableRow;
 use super::claim::statement::bind_completions;
 use super::lease::session::SqliteSession;
-use crate::sqlite::connection::call::Call;
+use crate::sqlite::connection::call::{Call, changes};
 use crate::sqlite::encoding::args::Binds;
 use crate::sqlite::sql::CallPosition;
 use crate::sqlite::transaction::SqliteTransaction;
@@ -64,33 +63,36 @@ impl Sessions {
             return Ok(Vec::new());
         }
         self.add_rate_limits(settlements, now).await?;
-        self.join_earlier(session.id, settlements).await?;
-        let position = |index| CallPosition::of(index, settlements.len());
-        let calls = settlements.iter().enumerate();
-        let calls = calls
-            .map(|(index, settlement)| self.settle_call(session, settlement, now, position(index)))
-            .collect();
-        let results = self
-            .db
-            .connections
-            .write("record the outcome of deliveries", calls)
-            .await?;
+        self.join(settlements).await?;
+        let is_join = |one: &Settlement| matches!(one.verdict, Verdict::Join { .. });
+        let count: usize = settlements.iter().filter(|one| !is_join(one)).count();
+        let others = settlements.iter().filter(|one| !is_join(one)).enumerate();
+        let calls = others.map(|(index, one)| {
+            self.settle_call(session, one, now, CallPosition::of(index, count))
+        });
+        let (calls, mut results): (Vec<Call>, _) = (calls.collect(), Vec::new());
+        if count > 0 {
+            let written = self
+                .db
+                .connections
+                .write("record the outcome of deliveries", calls);
+            results = written.await?;
+        }
+        // The fencing token still matched only if the script's first write has changed a row. That write is the
+        // script's first statement, or its second if the script starts with `BEGIN`.
+        let changed = results
+            .iter()
+            .enumerate()
+            .map(|(index, one)| changes(one, usize::from(index == 0)));
+        let mut changed = Vec::from_iter(changed).into_iter();
         let mut settled = Vec::with_capacity(settlements.len());
-        for (index, settlement) in settlements.iter().enumerate() {
-            // Find out whether the fencing token still matched: only then does the script's first write change a row.
-            // That write is the script's first statement, or its second if the script starts with `BEGIN`.
-            let outcome = results
-                .get(index)
-                .and_then(|outcomes| outcomes.get(usize::from(position(index).begins())));
-            let is_join = matches!(settlement.verdict, Verdict::Join { .. });
-            settled.push(
-                if is_join || outcome.is_some_and(|outcome| outcome.changes > 0) {
-                    Settled::Applied
-                } else {
-                    session.had_unmatched_write = true;
-                    self.gone_or_lost(&settlement.lease).await?
-                },
-            );
+        for settlement in settlements {
+            settled.push(if is_join(settlement) || changed.next() > Some(0) {
+                Settled::Applied
+            } else {
+                session.had_unmatched_write = true;
+                self.gone_or_lost(&settlement.lease).await?
+            });
             self.untrack(settlement.rest.iter().chain([&settlement.lease]));
         }
         // Only a release needs a wake-up. A retry is due later, and after a dead letter the same dispatcher claims the
@@ -128,9 +130,8 @@ impl Sessions {
             Verdict::Postpone { due_at, error } => {
                 self.reschedule(&row, Some(*due_at), 0, Some(error), now, position)
             }
-            Verdict::Release => self.reschedule(&row, None, 0, None, now, position),
-            Verdict::Join { key } => {
-                self.join_call(row.handler, Joining::of(lease, key.as_str()), position)
+            Verdict::Release | Verdict::Join { .. } => {
+                self.reschedule(&row, None, 0, None, now, position)
             }
             Verdict::Bury { error, charge } => {
                 self.dead_letter_call(&row, i64::from(*charge), error, now, position)
