@@ -1,6 +1,8 @@
 //! The cost of the hot paths: commands sent, documents written and index entries read.
 
+use futures_util::TryStreamExt;
 use futures_util::future::join_all;
+use mongodb::bson::doc;
 use relaybus::store::{
     AppendOutcome, ClaimRequest, Completed, EventStore, HandlerSlots, PurgeRequest,
     StoreTransaction, Turn, TurnRequest,
@@ -305,4 +307,28 @@ async fn a_requeue_by_id_costs_a_few_statements_per_page() {
         commands
     };
     crate::requeue_costs::a_page_costs_at_most(&store, 25, sent).await;
+}
+
+#[tokio::test]
+async fn a_purge_reads_a_few_entries_per_event() {
+    for events in [600, 6_000] {
+        let place = Place::new();
+        let store = place.store().await;
+        append(&*store, fresh(events).map(|one| one.to(&[])), at(0)).await;
+        let mut request = PurgeRequest::new(500);
+        request.completed_before = Some(at(86_400));
+        let purge = async { while store.parts().retention.purge(&request).await.unwrap().more {} };
+        let ((), mut reads) = profiled(store.db(), purge).await;
+        let profile = collection(&store, "system.profile");
+        let mut deletes = profile.find(doc! { "op": "remove" }).await.unwrap();
+        while let Some(delete) = deletes.try_next().await.unwrap() {
+            assert_eq!(delete.get_str("planSummary").unwrap(), "IXSCAN { _id: 1 }");
+            reads += delete.get_i32("keysExamined").unwrap();
+        }
+        assert_eq!(count(&store, "relaybus_outbox").await, 0);
+        assert!(
+            usize::try_from(reads).unwrap() <= 4 * events,
+            "{reads} for {events}"
+        );
+    }
 }

@@ -43,6 +43,8 @@ mod revision;
 mod setup;
 mod sharded;
 mod silence;
+#[path = "../shared/skipped_keys.rs"]
+mod skipped_keys;
 mod steps;
 mod stream_filter;
 #[path = "../shared/subscribers.rs"]
@@ -53,6 +55,8 @@ mod takeover;
 mod tenants;
 #[path = "../shared/timer_rules.rs"]
 mod timer_rules;
+#[path = "../shared/timer_search.rs"]
+mod timer_search;
 mod timers;
 mod transactions;
 mod upgrade;

@@ -240,3 +240,17 @@ async fn a_timer_poll_examines_only_one_page() {
         assert!(examined <= 15, "{examined} for {query:?}");
     }
 }
+
+#[tokio::test]
+async fn a_timeline_fetches_few_timers() {
+    let place = Place::new();
+    let store = place.options().timers(true).connect(url()).await.unwrap();
+    store.setup().await.unwrap();
+    let timers = collection(&store, "relaybus_timers");
+    let fill = async |prefix: &str, count: usize| {
+        let timer =
+            |n| doc! { "_id": format!("{prefix}{n}"), "d": 4_102_444_800_000_000_i64, "b": "body" };
+        timers.insert_many((0..count).map(timer)).await.unwrap();
+    };
+    crate::timer_search::a_timeline_fetches_few_timers(store, fill).await;
+}

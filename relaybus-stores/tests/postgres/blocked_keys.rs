@@ -1,15 +1,18 @@
-//! The buffers that claims read beside blocked keys, while other keys get one event per sweep.
+//! What blocked keys cost claims and admin queries.
 
 use std::sync::Arc;
 
+use relaybus::RelayBus;
 use relaybus::event::OrderingKey;
 use relaybus::store::operate::{Change, Pause, PauseTarget, Step};
 use relaybus::store::{ClaimRequest, EventStore, HandlerSlots, Settlement, TurnRequest};
+use relaybus_servers::Started;
 use relaybus_stores::PostgresStore;
 use relaybus_testing::store_suite::kit::{Worker, again, append, at, buried, event, handler};
 use sqlx::{AssertSqlSafe, Connection, Executor, PgConnection};
 
 use crate::kit::completions;
+use crate::skipped_keys::Poller;
 
 const EVENTS: i64 = 6;
 
@@ -44,13 +47,7 @@ const CASES: [(usize, usize, usize, [i64; 4]); 10] = [
 
 #[tokio::test]
 async fn blocked_keys_cost_few_buffers_and_claims_are_light_again_afterwards() {
-    let settings = "fsync = off\nautovacuum = off\nshared_preload_libraries = pg_stat_statements\n";
-    let server = relaybus_servers::postgres::with_settings(settings).unwrap();
-    let mut admin = PgConnection::connect(server.address()).await.unwrap();
-    admin
-        .execute("CREATE EXTENSION pg_stat_statements")
-        .await
-        .unwrap();
+    let (server, mut admin) = server_with_statistics().await;
     let mut failures = Vec::new();
     for (rows, keys, slots, baselines) in CASES {
         for (blocker, baseline) in BLOCKERS.into_iter().zip(baselines) {
@@ -76,6 +73,105 @@ async fn blocked_keys_cost_few_buffers_and_claims_are_light_again_afterwards() {
         }
     }
     assert!(failures.is_empty(), "{failures:?}");
+}
+
+#[tokio::test]
+async fn many_blocked_keys_cost_a_fixed_amount_and_are_found_when_they_become_free() {
+    let (server, mut admin) = server_with_statistics().await;
+    let mut costs: Vec<i64> = Vec::new();
+    for count in [500, 5_000] {
+        let name = format!("keys_{count}");
+        let open = || {
+            PostgresStore::builder(server.address())
+                .schema(&name)
+                .build()
+                .unwrap()
+        };
+        let (store, other) = (Arc::new(open()), open());
+        store.complete_setup().await.unwrap();
+        Poller::block(&store, count).await;
+        let park_half = format!(
+            "UPDATE {name}.relaybus_deliveries SET dead = true, parked = true, updated_at = '2026-01-01Z'
+            WHERE available_at > '2026-01-02Z' AND id % 2 = 0"
+        );
+        admin.execute(AssertSqlSafe(park_half)).await.unwrap();
+        admin.execute("VACUUM").await.unwrap();
+        let mut poller = Poller::start(&store).await;
+        admin
+            .execute("SELECT pg_stat_statements_reset()")
+            .await
+            .unwrap();
+        poller.stays_idle().await;
+        assert_eq!(poller.cycles, 1);
+        let buffers =
+            "SELECT sum(shared_blks_hit + shared_blks_read)::bigint FROM pg_stat_statements";
+        costs.push(
+            sqlx::query_scalar(buffers)
+                .fetch_one(&mut admin)
+                .await
+                .unwrap(),
+        );
+
+        poller.finds_freed_keys(&other, async || {}).await;
+        let by_hand =
+            format!("DELETE FROM {name}.relaybus_deliveries WHERE event_id LIKE '%head77'");
+        assert_eq!(
+            admin
+                .execute(AssertSqlSafe(by_hand))
+                .await
+                .unwrap()
+                .rows_affected(),
+            1
+        );
+        assert_eq!(poller.rereads().await, ["waiting77"]);
+        store.parts().backend.close().await.unwrap();
+    }
+    println!("buffers of five polls: {costs:?}");
+    assert!(costs[0] < 500 && costs[1] <= costs[0] * 3 / 2, "{costs:?}");
+}
+
+#[tokio::test]
+async fn a_page_of_blocked_keys_counts_their_followers_in_one_statement() {
+    let (server, mut admin) = server_with_statistics().await;
+    let store = Arc::new(PostgresStore::builder(server.address()).build().unwrap());
+    store.complete_setup().await.unwrap();
+    let mut worker = Worker::open_parking(&store, &["h"], at(0)).await;
+    block(&mut worker, Blocker::Parked, 70, 50).await;
+    let bus = RelayBus::builder((*store).clone()).build().unwrap();
+    for limit in [5, 50] {
+        admin
+            .execute("SELECT pg_stat_statements_reset()")
+            .await
+            .unwrap();
+        let keys = bus
+            .admin()
+            .held_keys(None, None, limit)
+            .await
+            .unwrap()
+            .items;
+        assert_eq!(keys.len(), limit);
+        for held in keys {
+            let number: usize = held.key.as_str()[1..].parse().unwrap();
+            assert_eq!(held.behind.number(), if number < 20 { 2 } else { 1 });
+        }
+        let calls = "SELECT sum(calls)::bigint FROM pg_stat_statements WHERE query ~ 'AS behind'";
+        let calls: i64 = sqlx::query_scalar(calls)
+            .fetch_one(&mut admin)
+            .await
+            .unwrap();
+        assert_eq!(calls, 1);
+    }
+}
+
+async fn server_with_statistics() -> (Started, PgConnection) {
+    let settings = "fsync = off\nautovacuum = off\nshared_preload_libraries = pg_stat_statements\n";
+    let server = relaybus_servers::postgres::with_settings(settings).unwrap();
+    let mut admin = PgConnection::connect(server.address()).await.unwrap();
+    admin
+        .execute("CREATE EXTENSION pg_stat_statements")
+        .await
+        .unwrap();
+    (server, admin)
 }
 
 async fn block(worker: &mut Worker<PostgresStore>, blocker: Blocker, rows: usize, keys: usize) {

@@ -80,6 +80,8 @@ mod schema_names;
 mod shares;
 mod siblings;
 mod skipped_deliveries;
+#[path = "../shared/skipped_keys.rs"]
+mod skipped_keys;
 mod sql_publish;
 #[path = "../shared/subscribers.rs"]
 mod subscribers;
@@ -87,6 +89,8 @@ mod subscriptions;
 mod supplied_pool;
 #[path = "../shared/tenants.rs"]
 mod tenants;
+#[path = "../shared/timer_search.rs"]
+mod timer_search;
 mod timers;
 mod totals;
 mod transactions;

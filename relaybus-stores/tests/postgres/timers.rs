@@ -470,3 +470,16 @@ async fn an_event_with_a_month_old_uuid_v7_is_handled_normally() {
         );
     }
 }
+
+#[tokio::test]
+async fn a_timeline_fetches_few_timers() {
+    let desk = desk().await;
+    let fill = async |prefix: &str, count: usize| {
+        let insert = format!(
+            "INSERT INTO @timers (name, due_at, first_set_at, body, replaced)
+            SELECT '{prefix}' || n, '2100-01-01Z', now(), 'body', false FROM generate_series(1, {count}) n"
+        );
+        desk.run(&insert).await;
+    };
+    crate::timer_search::a_timeline_fetches_few_timers(desk.store.clone(), fill).await;
+}

@@ -1,6 +1,10 @@
 //! What an operation costs: calls to SQLite and bytes of the write-ahead log.
 
 use std::path::PathBuf;
+use std::sync::Arc;
+
+use relaybus::store::{EventStore, PurgeRequest, Settlement, Verdict};
+use relaybus_testing::store_suite::kit as suite;
 
 use crate::kit::{Fixture, Worker, at, completions, fresh};
 
@@ -12,7 +16,7 @@ fn wal(fixture: &Fixture) -> PathBuf {
 
 /// Returns how many bytes `operations` adds to the write-ahead log. Uses `stat`, because opening and closing the file
 /// would drop SQLite's locks.
-async fn log_bytes(fixture: &Fixture, operations: impl Future<Output = ()>) -> u64 {
+pub(crate) async fn log_bytes(fixture: &Fixture, operations: impl Future<Output = ()>) -> u64 {
     let size = || std::fs::metadata(wal(fixture)).map_or(0, |metadata| metadata.len());
     let before = size();
     operations.await;
@@ -159,5 +163,55 @@ async fn a_keyed_event_and_a_dispatch_cycle_write_within_their_budgets() {
             written <= budget,
             "a turn of {limit} wrote {written} bytes a delivery, more than {budget}"
         );
+    }
+}
+
+#[tokio::test]
+async fn a_purge_deletes_events_in_sets() {
+    for count in [100, 1_000] {
+        let fixture = Fixture::new().await;
+        let drafts = (0..=count).map(|n| suite::event(&format!("e{n}")).to(&[]));
+        suite::append(&fixture.store, drafts, suite::at(0)).await;
+        let mut request = PurgeRequest::new(10_000);
+        request.completed_before = Some(suite::at(9_000));
+        let before = fixture.store.calls().writes;
+        let purged = fixture.store.parts().retention.purge(&request).await;
+        assert_eq!(purged.unwrap().events, count);
+        assert_eq!(
+            fixture.store.calls().writes - before,
+            3 * count.div_ceil(128)
+        );
+    }
+}
+
+#[tokio::test]
+async fn any_number_of_delayed_events_join_their_keys_in_one_call() {
+    for count in [10, 100] {
+        let fixture = Fixture::new().await;
+        let (store, now) = (Arc::new(fixture.store.clone()), suite::at(9));
+        let ids = Vec::from_iter((0..count).map(|n| format!("e{n:03}")));
+        // The events are due in the reverse order of their publishing.
+        let draft = |(n, id): (i64, &String)| {
+            let draft = suite::event(id).key("k").to(&["h", "i"]);
+            draft.unordered().due(suite::at(-n))
+        };
+        suite::append(
+            &*store,
+            (0..).zip(ids.iter().rev()).map(draft),
+            suite::at(-500),
+        )
+        .await;
+        for handler in ["h", "i"] {
+            let mut worker = suite::Worker::open(&store, &[handler], now).await;
+            let claimed = worker.claim_all(count, now).await.into_iter();
+            let joins = Vec::from_iter(claimed.map(|one| {
+                let key = one.event.key.clone().unwrap();
+                Settlement::new(one.lease, Verdict::Join { key })
+            }));
+            let before = store.calls().writes;
+            worker.settle_many(&joins, now).await;
+            assert_eq!(store.calls().writes - before, 1);
+            assert_eq!(suite::ids(&worker.drain(now).await), ids);
+        }
     }
 }

@@ -55,6 +55,8 @@ mod sharing;
 mod steps;
 #[path = "../shared/timer_rules.rs"]
 mod timer_rules;
+#[path = "../shared/timer_search.rs"]
+mod timer_search;
 mod timers;
 mod turns;
 mod upgrade;

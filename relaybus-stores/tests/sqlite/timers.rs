@@ -5,17 +5,19 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+use futures_util::future::join_all;
 use relaybus::store::timers::TimerFound;
 use relaybus::store::{EventStore, StoreTransaction};
 use relaybus_stores::SqliteStore;
 use relaybus_stores::sqlite::Durability;
-use relaybus_testing::store_suite::kit::begin;
+use relaybus_testing::store_suite::kit::{at, begin};
 use sqlx::sqlite::{SqliteConnectOptions, SqliteConnection};
 use sqlx::{AssertSqlSafe, ConnectOptions, Connection, Executor};
 use tokio::task::JoinSet;
 
+use crate::budgets::log_bytes;
 use crate::kit::{Fixture, execute};
-use crate::timer_rules::{self, all, bus, firing, set};
+use crate::timer_rules::{self, TrialEnded, all, bus, firing, set};
 
 async fn open(path: &Path) -> SqliteStore {
     SqliteStore::builder(path)
@@ -237,4 +239,65 @@ async fn an_endless_backlog_of_due_timers_does_not_starve_the_applications_write
             .unwrap();
     }
     assert!(firings.try_join_next().is_none(), "a firing failed");
+}
+
+#[tokio::test]
+async fn a_timeline_fetches_few_timers() {
+    let fixture = with_timers().await;
+    let fill = async |prefix: &str, count: usize| {
+        let insert = format!(
+            "WITH RECURSIVE n (x) AS (SELECT 1 UNION ALL SELECT x + 1 FROM n WHERE x < {count})
+            INSERT INTO relaybus_timers SELECT '{prefix}' || x, 4102444800000000, 0, 0, 'body' FROM n"
+        );
+        execute(fixture.store.path(), insert).await;
+    };
+    crate::timer_search::a_timeline_fetches_few_timers(fixture.store.clone(), fill).await;
+}
+
+#[tokio::test]
+async fn detached_timers_share_a_commit_but_not_their_failures() {
+    let fixture = with_timers().await;
+    let (bus, path) = (bus(fixture.store.clone()), fixture.store.path());
+    let trigger = "CREATE TRIGGER picky BEFORE INSERT ON relaybus_timers WHEN new.name = 'b13' \
+        BEGIN SELECT raise(ABORT, 'unlucky'); END";
+    execute(path, trigger.to_owned()).await;
+    let set_all = async |prefix: &str| {
+        let set = |n| {
+            bus.publish_detached(TrialEnded {})
+                .timer(format!("{prefix}{n}"))
+        };
+        let results = join_all((0..40).map(set)).await;
+        results.iter().filter(|result| result.is_ok()).count()
+    };
+    set_all("warm").await;
+    // Each commit logs at least one page of the table and one of each index.
+    let pages = log_bytes(&fixture, async { assert_eq!(set_all("a").await, 40) }).await / 4_096;
+    assert!(pages < 40, "{pages} pages");
+    assert_eq!(set_all("b").await, 39);
+    let stored = sqlx::query_scalar::<_, i64>("SELECT count(*) FROM relaybus_timers");
+    assert_eq!(
+        stored
+            .fetch_one(&mut connect(&fixture.store).await)
+            .await
+            .unwrap(),
+        119
+    );
+}
+
+#[tokio::test]
+async fn a_detached_set_leaves_an_overdue_timer_to_the_bus() {
+    let fixture = with_timers().await;
+    let mut write = set("t");
+    write.max_wait = Some(Duration::from_secs(5));
+    for (second, body, found) in [
+        (0, "a", Some(TimerFound::Nothing)),
+        (4, "b", Some(TimerFound::Pending)),
+        (5, "c", None),
+    ] {
+        (write.now, write.due_at, write.body) = (at(second), at(second + 3), Some(body));
+        let outbox = &fixture.store.parts().outbox;
+        assert_eq!(outbox.put_timer_alone(&write).await.unwrap(), found);
+    }
+    let left = all(&fixture.store).await.remove(0);
+    assert_eq!((left.due_at, left.body.as_deref()), (at(5), Some("b")));
 }
