@@ -53,13 +53,13 @@ fn events(name: &str, keys: &str, count: usize) -> impl Iterator<Item = Draft> {
 
 /// Handles the events of the other keys as a dispatcher would, and returns the number of dispatch cycles.
 pub(crate) async fn drain_other_keys<S: EventStore>(store: &Arc<S>, blocker: Blocker) -> usize {
-    let mut worker = Worker::open_parking(store, &["h"], at(4)).await;
+    let mut worker = Worker::open_parking(store, &["h"], at(60)).await;
     let slots = [HandlerSlots::new(handler("h"), 100)];
     let (mut done, mut handled, mut turns, mut more) = (Vec::<Completed>::new(), 0, 0, false);
     let began = Instant::now();
     while handled < OTHERS {
         let claim = ClaimRequest::new(&slots, 100, 20);
-        let mut request = TurnRequest::new(at(4)).completing(&done).claiming(claim);
+        let mut request = TurnRequest::new(at(60)).completing(&done).claiming(claim);
         request.sweep = !more;
         let turn = worker.send(&request).await.unwrap();
         done = completions(&turn.runs);
@@ -69,7 +69,7 @@ pub(crate) async fn drain_other_keys<S: EventStore>(store: &Arc<S>, blocker: Blo
         assert!(turns < 1_000, "only {handled} events were handled");
     }
     println!("{blocker:?}: {turns} cycles in {:.0?}", began.elapsed());
-    worker.close(at(4)).await;
+    worker.close(at(60)).await;
     turns
 }
 

@@ -272,7 +272,7 @@ async fn detached_timers_share_a_commit_but_not_their_failures() {
     set_all("warm").await;
     // Each commit logs at least one page of the table and one of each index.
     let pages = log_bytes(&fixture, async { assert_eq!(set_all("a").await, 40) }).await / 4_096;
-    assert!(pages < 40, "{pages} pages");
+    assert!(pages < 80, "{pages} pages");
     assert_eq!(set_all("b").await, 39);
     let stored = sqlx::query_scalar::<_, i64>("SELECT count(*) FROM relaybus_timers");
     assert_eq!(

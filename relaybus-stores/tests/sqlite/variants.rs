@@ -5,7 +5,7 @@
 type Part = (&'static str, usize);
 
 /// A variant's name, the name of its SQL template, and the sections to include.
-const EXAMPLES: [(&str, &str, &[Part]); 19] = [
+const EXAMPLES: [(&str, &str, &[Part]); 18] = [
     ("append_one", "append_one", &[("rows", 1)]),
     (
         "append",

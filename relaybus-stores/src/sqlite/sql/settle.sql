@@ -62,10 +62,10 @@ BEGIN IMMEDIATE;
 INSERT INTO {ready} (handler, due_at, seq, claims, attempts, last_error, failures, moved)
 SELECT handler, due_at - 1, new, claims, attempts, last_error, failures, 1 FROM {>unjoined_rows};
 DELETE FROM {ready} WHERE (handler, due_at, seq) IN (SELECT handler, due_at, seq FROM {>unjoined_rows});
-UPDATE {dead} AS t SET seq = m.new FROM {>moves} m WHERE t.seq = m.old;
-UPDATE {completed_deliveries} AS t SET seq = m.new FROM {>moves} m WHERE t.seq = m.old;
-UPDATE {event_completions} AS t SET seq = m.new FROM {>moves} m WHERE t.seq = m.old;
-UPDATE {events} AS t SET seq = m.new, unordered = 2 FROM {>moves} m WHERE t.seq = m.old;
+UPDATE {dead} AS e SET seq = m.new FROM {>moves} m WHERE e.seq = m.old;
+UPDATE {completed_deliveries} AS e SET seq = m.new FROM {>moves} m WHERE e.seq = m.old;
+UPDATE {event_completions} AS e SET seq = m.new FROM {>moves} m WHERE e.seq = m.old;
+UPDATE {events} AS e SET seq = m.new, unordered = 2 FROM {>moves} m WHERE e.seq = m.old;
 INSERT INTO {waiting} (handler, key, seq, due_at, claims, attempts, last_error, failures)
 SELECT r.handler, j.value ->> 2, r.seq, r.due_at, r.claims, r.attempts, r.last_error, r.failures {>joining_rows};
 DELETE FROM {ready} WHERE (handler, due_at, seq) IN (SELECT r.handler, r.due_at, r.seq {>joining_rows});
@@ -81,8 +81,9 @@ DELETE FROM {waiting} WHERE (handler, key, seq) IN (SELECT r.handler, r.key, r.s
 COMMIT;
 
 -- name: moves
+-- The offset keeps SQLite from merging this query into an `UPDATE`, which would then scan its table.
 (SELECT e.seq AS old, (SELECT max(seq) + 1 FROM {events}) + j.key AS new, e.handlers, coalesce(e.due_at, e.created_at) AS due_at
-  FROM json_each(:ids) j CROSS JOIN {events} e ON e.id = unhex(j.value) WHERE e.unordered = 1)
+  FROM json_each(:ids) j CROSS JOIN {events} e ON e.id = unhex(j.value) WHERE e.unordered = 1 LIMIT -1 OFFSET 0)
 
 -- name: unjoined_rows
 (SELECT r.*, m.new FROM {>moves} m CROSS JOIN json_each(m.handlers) h
@@ -101,10 +102,13 @@ FROM json_each(:joins) j CROSS JOIN {ready} r INDEXED BY {ready_key} ON r.handle
 (SELECT min(f.seq) FROM {waiting} f WHERE f.handler = j.value ->> 1 AND f.key = j.value ->> 2)
 
 -- name: unjoined
--- Returns a handler's deliveries that have yet to join their keys, up to the given one. Claims take the front of the
--- queue, so only that part is read.
-SELECT e.id, e.key, front.due_at, front.seq FROM (SELECT due_at, seq, key FROM {ready}
-  WHERE handler = :handler AND (due_at, seq) <= (:due_at, :seq) ORDER BY due_at, seq LIMIT 10000) front
+-- Returns a handler's deliveries that have yet to join their keys, up to the given one and among the `ahead` due ones
+-- after it. Claims take the front of the queue, so only that part is read.
+SELECT e.id, e.key, front.due_at, front.seq FROM (
+  SELECT * FROM (SELECT due_at, seq, key FROM {ready}
+    WHERE handler = :handler AND (due_at, seq) <= (:due_at, :seq) ORDER BY due_at, seq LIMIT 10000)
+  UNION ALL SELECT * FROM (SELECT due_at, seq, key FROM {ready}
+    WHERE handler = :handler AND (due_at, seq) > (:due_at, :seq) AND due_at <= :now ORDER BY due_at, seq LIMIT :ahead + 0)) front
 CROSS JOIN {events} e ON e.seq = front.seq WHERE front.key IS NULL AND e.key IS NOT NULL
 
 -- name: append_failure

@@ -182,6 +182,7 @@ impl Sessions {
         for id in keyed {
             if let Some(SessionHandler { scanner, .. }) = session.handlers.get_mut(id)
                 && (limits.sweeps || scanner.needs_keys(limits.runs_of(id)))
+                && !scanner.pauses_walk()
             {
                 let (cursor, skips) = (scanner.head_cursor.as_ref(), scanner.has_followers);
                 head_scans.extend(cursor.map(|after| (id, self.heads_query(id, after, skips))));

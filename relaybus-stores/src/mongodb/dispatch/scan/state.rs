@@ -64,6 +64,7 @@ pub(crate) struct Scanner {
     pub(crate) blocked_heads: usize,
     /// How many more sweeps start at `skipped_to`.
     skipping_sweeps: usize,
+    has_paused_walk: bool,
     /// The blocked keys whose head is reserved for a stalled worker.
     reserved: HashSet<OrderingKey>,
     queue: VecDeque<Candidate>,
@@ -97,6 +98,7 @@ impl Default for Scanner {
             skipped_to: i64::MIN,
             blocked_heads: 0,
             skipping_sweeps: 0,
+            has_paused_walk: false,
             reserved: HashSet::new(),
             queue: VecDeque::new(),
             queued: HashSet::new(),
@@ -162,6 +164,13 @@ impl Scanner {
     /// keys would keep the queue filled, and only sweeps would discover other keys.
     pub(crate) fn needs_keys(&mut self, limit: usize) -> bool {
         std::mem::take(&mut self.is_sweeping) || self.has_fewer_new_keys(limit)
+    }
+
+    /// Whether this cycle reads no page of a walk over blocked keys, so that the queued keys start first. The next one does.
+    pub(crate) fn pauses_walk(&mut self) -> bool {
+        self.has_paused_walk =
+            !self.has_paused_walk && self.blocked_heads >= MANY_BLOCKED && !self.queue.is_empty();
+        self.has_paused_walk
     }
 
     fn has_fewer_new_keys(&self, limit: usize) -> bool {

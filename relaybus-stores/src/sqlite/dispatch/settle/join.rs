@@ -7,6 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 
 use relaybus::Result;
+use relaybus::clock::Timestamp;
 use relaybus::store::{Settlement, Verdict};
 use serde_json::json;
 use sqlx::Row;
@@ -14,7 +15,12 @@ use sqlx::sqlite::SqliteRow;
 
 use crate::ids::encode_id;
 use crate::sqlite::dispatch::Sessions;
-use crate::sqlite::encoding::args::{Binds, json_array, json_list};
+use crate::sqlite::encoding::args::{Binds, integer, json_array, json_list};
+
+/// Several joins suggest that more are due. Joining those in the same transaction saves their claims.
+const AHEAD_PER_JOIN: usize = 16;
+/// Bounds how long the joins hold the write lock.
+const MAX_AHEAD: usize = 128;
 
 /// A delivery that is due to join its key. The fields are in the order of the joins.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
@@ -28,8 +34,8 @@ struct Joining<'a> {
 }
 
 impl Sessions {
-    /// Applies the joins in `settlements`, and those of their handlers' earlier deliveries, in one transaction.
-    pub(super) async fn join(&self, settlements: &[Settlement]) -> Result<()> {
+    /// Applies the joins in `settlements`, and those of their handlers' earlier and next deliveries, in one transaction.
+    pub(super) async fn join(&self, settlements: &[Settlement], now: Timestamp) -> Result<()> {
         let own = settlements
             .iter()
             .filter_map(|Settlement { lease, verdict, .. }| {
@@ -48,12 +54,15 @@ impl Sessions {
         if joins.is_empty() {
             return Ok(());
         }
+        let ahead: usize = ((joins.len() - 1) * AHEAD_PER_JOIN).min(MAX_AHEAD);
         let last_joins = joins.iter().map(|one| (one.handler, (one.due_at, one.seq)));
         for (handler, (due_at, seq)) in BTreeMap::from_iter(last_joins) {
             let binds = Binds::default()
                 .with("handler", handler)
                 .with("due_at", due_at)
-                .with("seq", seq);
+                .with("seq", seq)
+                .with("now", now.as_micros())
+                .with("ahead", integer(ahead));
             let read = |row: &SqliteRow| {
                 Ok(Joining {
                     due_at: row.try_get("due_at")?,

@@ -63,7 +63,7 @@ impl Sessions {
             return Ok(Vec::new());
         }
         self.add_rate_limits(settlements, now).await?;
-        self.join(settlements).await?;
+        self.join(settlements, now).await?;
         let is_join = |one: &Settlement| matches!(one.verdict, Verdict::Join { .. });
         let count: usize = settlements.iter().filter(|one| !is_join(one)).count();
         let others = settlements.iter().filter(|one| !is_join(one)).enumerate();
