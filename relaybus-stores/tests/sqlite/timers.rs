@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+use futures_util::FutureExt;
 use futures_util::future::join_all;
 use relaybus::store::timers::TimerFound;
 use relaybus::store::{EventStore, StoreTransaction};
@@ -266,13 +267,18 @@ async fn detached_timers_share_a_commit_but_not_their_failures() {
             bus.publish_detached(TrialEnded {})
                 .timer(format!("{prefix}{n}"))
         };
-        let results = join_all((0..40).map(set)).await;
+        let mut sets = Vec::from_iter((0..40).map(set).map(Box::pin));
+        // The first call writes alone, and the others queue behind it.
+        let polled = sets.iter_mut().filter_map(FutureExt::now_or_never);
+        assert_eq!(polled.count(), 0);
+        let results = join_all(sets).await;
         results.iter().filter(|result| result.is_ok()).count()
     };
-    set_all("warm").await;
+    let first = bus.publish_detached(TrialEnded {}).timer("first");
+    first.await.unwrap();
     // Each commit logs at least one page of the table and one of each index.
     let pages = log_bytes(&fixture, async { assert_eq!(set_all("a").await, 40) }).await / 4_096;
-    assert!(pages < 80, "{pages} pages");
+    assert!(pages < 40, "{pages} pages");
     assert_eq!(set_all("b").await, 39);
     let stored = sqlx::query_scalar::<_, i64>("SELECT count(*) FROM relaybus_timers");
     assert_eq!(
@@ -280,7 +286,7 @@ async fn detached_timers_share_a_commit_but_not_their_failures() {
             .fetch_one(&mut connect(&fixture.store).await)
             .await
             .unwrap(),
-        119
+        80
     );
 }
 
