@@ -268,9 +268,12 @@ async fn detached_timers_share_a_commit_but_not_their_failures() {
                 .timer(format!("{prefix}{n}"))
         };
         let mut sets = Vec::from_iter((0..40).map(set).map(Box::pin));
-        // The first call writes alone, and the others queue behind it.
+        // The first call waits for the write lock, and the others queue behind it.
+        let mut holder: SqliteConnection = connect(&fixture.store).await;
+        holder.execute("BEGIN IMMEDIATE").await.unwrap();
         let polled = sets.iter_mut().filter_map(FutureExt::now_or_never);
         assert_eq!(polled.count(), 0);
+        holder.execute("ROLLBACK").await.unwrap();
         let results = join_all(sets).await;
         results.iter().filter(|result| result.is_ok()).count()
     };
