@@ -352,6 +352,23 @@ async function plans() {
   assert(Math.abs(help.x + help.width / 2 - 720) < 10, "the help is not centred");
 }
 
+// The key `acme` has a timer, a dead letter and its `DeadLettered` event.
+async function erasure() {
+  await page.goto(`${base}/timeline`);
+  await enter("key", "acme");
+  assert.match(await shown(), /trial:acme[^]*alerts[^]*the account is closed/);
+  await follow("Erase…");
+  assert.match(await shown(), /unfinished work/);
+  assert.equal(await page.locator("[name=plan]").count(), 0);
+  await follow("Also delete unfinished work…");
+  await confirm(/2 events erased, 1 delivery deleted and 1 timer cancelled/);
+  await page.goto(`${base}/timeline?key=acme`);
+  await screenshot("erased");
+  assert.match(await shown(), /1 delivery removed unhandled/);
+  assert.doesNotMatch(await shown(), /trial:acme|the account is closed/);
+  assert.deepEqual(complaints, []);
+}
+
 // Follows each link of the overview's problem, and each plan that its page offers. `hostile` is a text that the page must show.
 async function links() {
   const addresses = (selector) => page.locator(selector).evaluateAll((all) => all.map((link) => link.href));
@@ -464,7 +481,7 @@ async function longKey() {
 }
 
 try {
-  await { mend, look, interrupted, live, expired, unordered, repeat, fields, plans, links, selection, stale, signedIn, parked, longKey }[play]();
+  await { mend, look, interrupted, live, expired, unordered, repeat, fields, plans, erasure, links, selection, stale, signedIn, parked, longKey }[play]();
 } finally {
   await browser.close();
 }

@@ -344,3 +344,15 @@ fn a_browser_can_follow_the_links_of_each_problem_on_every_store() {
         }
     });
 }
+
+#[test]
+fn a_browser_erases_timers_and_announcements_on_every_store() {
+    for store in [Store::Sqlite, Store::Postgres, Store::MongoDb] {
+        let site = Site::new(store, "");
+        site.announce_a_death();
+        site.set_an_overdue_timer("trial:acme");
+        assert!(site.dump().contains("the account is closed"));
+        site.browse("erasure", "");
+        assert!(!site.dump().contains("the account is closed"));
+    }
+}

@@ -8,7 +8,7 @@ use std::time::{Duration, SystemTime};
 use relaybus::clock::VirtualClock;
 use relaybus::observe::ErrorInfo;
 use relaybus::store::EventStore;
-use relaybus::{Error, RelayBus};
+use relaybus::{DeadLettered, Envelope, Error, Handler, RelayBus};
 use relaybus_servers::{Process, postgres};
 use relaybus_tests::database::{StoreOptions, TestDatabase};
 use serde_json::Value;
@@ -110,6 +110,30 @@ impl Site {
             let publish = bus.publish_detached(job(Some("acme"), ""));
             publish.delay("1s").timer(name).await.unwrap();
         });
+    }
+
+    /// Makes a dead letter of the key `acme`, whose `DeadLettered` event has been handled.
+    pub(super) fn announce_a_death(&self) {
+        self.runtime.block_on(async {
+            let reject = async |_: Envelope<Job>, _| {
+                Err::<(), _>(Error::non_retryable("the account is closed"))
+            };
+            let bus = RelayBus::builder(self.database.open().await)
+                .handler(Handler::new(WORK, reject))
+                .handler(Handler::new(
+                    "alerts",
+                    |_: Envelope<DeadLettered>, _| async {},
+                ));
+            let bus: RelayBus = bus.build().unwrap();
+            bus.drain().await.unwrap();
+            bus.publish_detached(job(Some("acme"), "")).await.unwrap();
+            assert_eq!(bus.drain().await.unwrap(), 2);
+            bus.stop().await.unwrap();
+        });
+    }
+
+    pub(super) fn dump(&self) -> String {
+        self.runtime.block_on(self.database.dump())
     }
 
     fn file(&self, name: &str) -> PathBuf {
