@@ -56,7 +56,7 @@ pub use std::boxed::Box;
 pub use std::convert::From;
 pub use std::future::Future;
 pub use std::marker::{Send, Sync};
-pub use std::option::Option;
+pub use std::option::Option::{self, None, Some};
 pub use std::primitive::{bool, str, usize};
 pub use std::result::Result as Outcome;
 pub use std::sync::Arc;

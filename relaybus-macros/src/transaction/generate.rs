@@ -62,12 +62,12 @@ fn run(model: &Model, handle: &Handle<'_>, scope: &Ident, work: &TokenStream) ->
     let at = Span::call_site().located_at(handle.output.span());
     let krate = model.krate(at);
     let Some(isolation) = model.isolation else {
-        return quote_spanned!(at=> #krate::__private::run_transaction(#scope, #krate::__private::Option::None, #work).await);
+        return quote_spanned!(at=> #krate::__private::run_transaction(#scope, #krate::__private::None, #work).await);
     };
     let variant = format_ident!("{}", isolation.variant());
     let level = quote!(#krate::__private::IsolationLevel::#variant);
     if model.attempts == Some(1) {
-        return quote_spanned!(at=> #krate::__private::run_transaction(#scope, #krate::__private::Option::Some(#level), #work).await);
+        return quote_spanned!(at=> #krate::__private::run_transaction(#scope, #krate::__private::Some(#level), #work).await);
     }
     let attempts = match model.attempts {
         Some(attempts) => quote!(#krate::__private::Option::Some(#attempts)),

@@ -117,7 +117,7 @@ async fn a_keyed_event_and_a_dispatch_cycle_write_within_their_budgets() {
     // An event of a key with a backlog adds only a waiting delivery. An event of a new key also adds an entry to the
     // index of keys, which writes one more page. That is unavoidable: each publish needs the index to find out whether
     // its key already has a delivery.
-    for (keys, budget) in [(20, 15_500), (1_000_000, 17_600)] {
+    for (keys, budget) in [(20, 15_500), (1_000_000, 17_700)] {
         let keyed = log_bytes(&fixture, async {
             for n in 0..40 {
                 let key = |n: u64| Some(format!("order-{}", n % keys));

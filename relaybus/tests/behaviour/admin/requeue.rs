@@ -40,7 +40,10 @@ async fn an_action_affects_only_deliveries_that_were_dead_when_it_was_planned() 
         .await;
     shop.publish("h#unseen", "dies no").await;
     shop.drain("h").await;
-    assert_eq!(shop.confirm(&plan).await.outcome, "2 discarded");
+    assert_eq!(
+        shop.confirm(&plan).await.outcome,
+        "2 discarded; 1 of the planned deliveries had changed meanwhile"
+    );
     assert_eq!(shop.dead().await, ["d0000", "unseen"]);
 }
 
