@@ -199,7 +199,8 @@ async fn a_store_with_only_one_connection_falls_back_to_polling() {
             .await
             .unwrap()
             .unwrap();
-        until("it is handled", async || handled.load(SeqCst) == count).await;
+        // An overloaded machine can lose the lease, which repeats a call.
+        until("it is handled", async || handled.load(SeqCst) >= count).await;
     }
     let admin = Client::with_uri_str(&place.url)
         .await
