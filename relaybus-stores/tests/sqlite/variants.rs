@@ -5,7 +5,7 @@
 type Part = (&'static str, usize);
 
 /// A variant's name, the name of its SQL template, and the sections to include.
-const EXAMPLES: [(&str, &str, &[Part]); 19] = [
+const EXAMPLES: [(&str, &str, &[Part]); 18] = [
     ("append_one", "append_one", &[("rows", 1)]),
     (
         "append",
@@ -73,11 +73,6 @@ const EXAMPLES: [(&str, &str, &[Part]); 19] = [
         "bury_parked",
         "bury",
         &[("begin", 1), ("keys", 1), ("parks", 1), ("commit", 1)],
-    ),
-    (
-        "join_key",
-        "join_key",
-        &[("begin", 1), ("keys", 1), ("commit", 1)],
     ),
     ("free", "free", &[("rows", 2)]),
     ("free_own", "free", &[("own", 1), ("rows", 2)]),
