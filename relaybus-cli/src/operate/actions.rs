@@ -8,7 +8,7 @@ use relaybus::admin::{Action, ActionRecord, Actor, Admin, Count, PauseTarget};
 use relaybus::clock::{Clock, SystemClock};
 
 use super::arguments::{
-    ActionCommand, ActionsCommand, Begun, Consent, DeadAction, Erase, Target, TimersCommand,
+    ActionCommand, ActionsCommand, Backfill, Begun, Consent, DeadAction, Erase, Target, TimersCommand,
 };
 use super::output::Output;
 use super::progress::with_progress;
@@ -54,9 +54,13 @@ pub(super) async fn run(
             let action: Action = if release { action.release() } else { action };
             (action, deed.consent, deed.reason)
         }
-        ActionCommand::Deliver(deed) => {
+        ActionCommand::Deliver { deed, again } => {
             let delivery = admin.resolve(&deed.on.id).await?;
-            (Action::Deliver { delivery }, deed.consent, deed.reason)
+            let action = match again {
+                true => Action::DeliverAgain { delivery },
+                false => Action::Deliver { delivery },
+            };
+            (action, deed.consent, deed.reason)
         }
         ActionCommand::Pause(deed) => (Action::Pause(target(deed.on)), deed.consent, deed.reason),
         ActionCommand::Resume(deed) => (Action::Resume(target(deed.on)), deed.consent, deed.reason),
@@ -72,15 +76,7 @@ pub(super) async fn run(
             };
             (action, deed.consent, deed.reason)
         }
-        ActionCommand::Backfill(deed) => {
-            let (handler, now) = (deed.on.handler, admin.now().await?);
-            let since = deed.on.since.map(|since| since.start(now)).transpose()?;
-            let action = match deed.on.none {
-                true => Action::SkipBackfill { handler },
-                false => Action::Backfill { handler, since },
-            };
-            (action, deed.consent, deed.reason)
-        }
+        ActionCommand::Backfill(deed) => (backfill(admin, deed.on).await?, deed.consent, deed.reason),
         ActionCommand::EndSession(deed) => {
             let session = deed.on.session;
             (Action::EndSession { session }, deed.consent, deed.reason)
@@ -98,6 +94,16 @@ pub(super) async fn run(
         }
     };
     act(admin, action, &consent, &reason, out).await
+}
+
+async fn backfill(admin: &Admin, on: Backfill) -> Result<Action, Failure> {
+    let (handler, now) = (on.handler, admin.now().await?);
+    let since = on.since.map(|since| since.start(now)).transpose()?;
+    Ok(match (on.none, on.again) {
+        (true, _) => Action::SkipBackfill { handler },
+        (_, true) => Action::BackfillAgain { handler, since },
+        _ => Action::Backfill { handler, since },
+    })
 }
 
 fn erasure(Erase { of, types, discard }: Erase) -> Action {

@@ -322,8 +322,14 @@ pub(crate) enum ActionCommand {
         #[arg(long)]
         release: bool,
     },
-    /// Deliver a stored event to a handler that it was not published for.
-    Deliver(Deed<Named>),
+    /// Deliver a stored event to a handler that it was not published for, or with `--again` to one that has handled it.
+    Deliver {
+        #[command(flatten)]
+        deed: Deed<Named>,
+        /// Run a handled delivery once more. Its writes repeat, and its idempotency key stays the same.
+        #[arg(long)]
+        again: bool,
+    },
     /// Pause a handler, or one of its ordering keys, so that no new attempts start.
     Pause(Deed<Target>),
     /// Resume a paused handler or ordering key.
@@ -423,6 +429,10 @@ pub(crate) struct Backfill {
     /// Deliver nothing: answer that the handler does not need the events that were waiting when it subscribed.
     #[arg(long, conflicts_with = "since")]
     pub(super) none: bool,
+    /// Also repeat the events that the handler has handled, for example to rebuild a read model. Without `--since`, this is
+    /// rejected if events may have been purged.
+    #[arg(long, conflicts_with = "none")]
+    pub(super) again: bool,
 }
 
 #[derive(Args)]

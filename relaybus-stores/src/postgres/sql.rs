@@ -152,7 +152,8 @@ impl Names {
     }
 }
 
-const FILES: [&str; 15] = [
+const FILES: [&str; 16] = [
+    include_str!("sql/again.sql"),
     include_str!("sql/announce.sql"),
     include_str!("sql/timers.sql"),
     include_str!("sql/marks.sql"),
@@ -278,6 +279,8 @@ statements! {
         deliveries_of;
         deliveries_of_handlers = deliveries_of + of_handlers;
         event_keys;
+        delivery_facts;
+        forget_handler;
         events_by_id;
         events_between;
         events_before;

@@ -12,7 +12,8 @@ use smallvec::SmallVec;
 use crate::queue_sql;
 use crate::statements::{Statement, Templates, statements};
 
-const FILES: [&str; 17] = [
+const FILES: [&str; 18] = [
+    include_str!("sql/again.sql"),
     include_str!("sql/announce.sql"),
     include_str!("sql/queues.sql"),
     include_str!("sql/admin.sql"),
@@ -112,6 +113,8 @@ statements! {
         dead_error_groups;
         delete_reports;
         deliver;
+        deliver_again;
+        delivery_facts;
         discard;
         end_session;
         events_between;

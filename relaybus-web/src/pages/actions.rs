@@ -92,7 +92,8 @@ async fn outcome(
         (
             Action::RunNow { delivery }
             | Action::GiveUp { delivery, .. }
-            | Action::Deliver { delivery },
+            | Action::Deliver { delivery }
+            | Action::DeliverAgain { delivery },
             _,
         )
         | (_, [delivery]) => Some(delivery),

@@ -58,6 +58,9 @@ pub(super) async fn page(request: &AuthorizedRequest) -> Result<Page> {
             @if let (Some(link), Some(trace)) = (&request.site.settings.trace_link, &event.trace_id) {
                 a.btn href=(link.replace("{trace_id}", trace)) { "Trace" }
             }
+            @if found.why == Why::Done && !event.is_erased {
+                (button(request, &Action::DeliverAgain { delivery: id.clone() }))
+            }
             @if event.key.is_some() && !found.remedies.iter().any(|remedy| matches!(remedy, Action::Resume(_))) {
                 (button(request, &Action::Pause(PauseTarget { handler: handler.clone(), key: event.key.clone() })))
             }

@@ -200,6 +200,7 @@ impl Admin {
                 (self.pending(&delivery).await?).map_or(NOTHING, |one| parking.give_up(one))
             }
             Action::Deliver { delivery } => Change::deliver(delivery),
+            Action::DeliverAgain { delivery } => again(&delivery),
             Action::Pause(target) => return self.next_pause(progress, target).await,
             Action::Resume(target) => Change::Resume(target),
             Action::HandOver { from, to } => self.next_hand_over(progress, from, to).await?,
@@ -242,7 +243,7 @@ impl Admin {
                 self.forget_left(&handler).await.map(|()| NOTHING)?
             }
             Action::EraseKey { .. } => NOTHING,
-            Action::Backfill { handler, since } => {
+            Action::Backfill { handler, since } | Action::BackfillAgain { handler, since } => {
                 return self.next_backfill_change(progress, &handler, since).await;
             }
         }))
@@ -290,6 +291,10 @@ impl Admin {
             .filter(|delivery| delivery.status == DeliveryStatus::Pending)
             .map(Box::new))
     }
+}
+
+fn again(id: &DeliveryId) -> Change {
+    Change::DeliverAgain(id.handler().clone(), vec![id.event_id().clone()])
 }
 
 /// The request for one step of a purge that was planned `at`.
@@ -382,7 +387,7 @@ fn kept(text: &str) -> String {
 fn is_counted(action: &Action) -> bool {
     match action {
         Action::Purge { completed, .. } => completed.is_none(),
-        Action::Backfill { .. } => false,
+        Action::Backfill { .. } | Action::BackfillAgain { .. } => false,
         _ => true,
     }
 }

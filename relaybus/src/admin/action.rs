@@ -65,6 +65,13 @@ pub enum Action {
         /// The id of the new delivery, which names the handler and the event.
         delivery: DeliveryId,
     },
+    /// Gives a handled event to its handler once more, with the same idempotency key. Like a requeue, the delivery keeps its
+    /// event's place in the key. It does nothing for an erased event, or if the delivery is unfinished, dead or removed.
+    #[doc(alias("rerun", "resend", "redeliver"))]
+    DeliverAgain {
+        /// The handled delivery.
+        delivery: DeliveryId,
+    },
     /// Pauses a handler, or one of its ordering keys, so that no new attempts start.
     Pause(PauseTarget),
     /// Resumes a paused handler or ordering key. Resuming a handler also ends all of its rate limits.
@@ -118,6 +125,16 @@ pub enum Action {
         /// The handler. It must have a durable subscription. A route gets no received event.
         handler: HandlerId,
         /// If set, only events that were stored at or after this time are delivered.
+        since: Option<Timestamp>,
+    },
+    /// Does a [`Backfill`](Self::Backfill) that also repeats the handled events, like [`DeliverAgain`](Self::DeliverAgain). Use it to
+    /// [rebuild a read model](crate::docs::subscriptions#rebuilding-a-read-model).
+    #[doc(alias("rebuild", "replay"))]
+    BackfillAgain {
+        /// The handler or route. It must have a durable subscription.
+        handler: HandlerId,
+        /// If set, only events that were stored at or after this time are delivered. Otherwise the action is rejected if events
+        /// may have been purged.
         since: Option<Timestamp>,
     },
     /// Answers that a handler needs none of the events that were waiting when it subscribed. A handler that was held for
@@ -269,13 +286,15 @@ impl Action {
             }
             Self::RunNow { delivery }
             | Self::GiveUp { delivery, .. }
-            | Self::Deliver { delivery } => {
+            | Self::Deliver { delivery }
+            | Self::DeliverAgain { delivery } => {
                 vec![delivery.handler()]
             }
             Self::Pause(target) | Self::Resume(target) => vec![&target.handler],
             Self::HandOver { from, to } => vec![from, to],
             Self::Unsubscribe { handler, .. }
             | Self::Backfill { handler, .. }
+            | Self::BackfillAgain { handler, .. }
             | Self::SkipBackfill { handler } => vec![handler],
             Self::EndSession { .. }
             | Self::Purge { .. }
@@ -314,6 +333,7 @@ impl Action {
             Self::RunNow { .. } | Self::RunRetries { .. } => "Run now",
             Self::GiveUp { .. } | Self::GiveUpRetries { .. } => "Give up",
             Self::Deliver { .. } => "Deliver",
+            Self::DeliverAgain { .. } => "Deliver again",
             Self::Pause(_) => "Pause",
             Self::Resume(_) => "Resume",
             Self::HandOver { .. } => "Hand over",
@@ -321,6 +341,7 @@ impl Action {
             Self::Purge { .. } => "Purge",
             Self::Unsubscribe { .. } => "Unsubscribe",
             Self::Backfill { .. } => "Backfill",
+            Self::BackfillAgain { .. } => "Backfill again",
             Self::SkipBackfill { .. } => "Skip past events",
             Self::CancelTimer { .. } => "Cancel timer",
             Self::ClearRetention { .. } => "Clear retention",
@@ -333,6 +354,7 @@ impl Action {
     pub fn command(&self) -> String {
         let written = |span: &Option<Duration>| span.map(in_one_unit);
         let name = self.verb().to_lowercase().replace(' ', "-");
+        let name = name.replace("-again", " --again");
         let command = Command::new(&name);
         let command = match self {
             Self::Requeue {
@@ -358,7 +380,7 @@ impl Action {
             Self::GiveUp { delivery, release } => {
                 command.argument(delivery).flag("release", *release)
             }
-            Self::RunNow { delivery } | Self::Deliver { delivery } => command.argument(delivery),
+            Self::RunNow { delivery } | Self::Deliver { delivery } | Self::DeliverAgain { delivery } => command.argument(delivery),
             Self::Pause(target) | Self::Resume(target) => command
                 .argument(&target.handler)
                 .option("key", target.key.as_ref()),
@@ -376,7 +398,7 @@ impl Action {
                 .argument(handler)
                 .option("type", event_type.as_ref())
                 .flag("discard", *discard),
-            Self::Backfill { handler, since } => command.argument(handler).option("since", *since),
+            Self::Backfill { handler, since } | Self::BackfillAgain { handler, since } => command.argument(handler).option("since", *since),
             Self::SkipBackfill { handler } => Command::new("backfill")
                 .argument(handler)
                 .flag("none", true),
@@ -385,15 +407,7 @@ impl Action {
                 types,
                 discard,
             } => {
-                let command = types
-                    .iter()
-                    .fold(command, |command, name| command.option("type", Some(name)));
-                // The flag without a name ends the options.
-                command
-                    .flag("discard", *discard)
-                    .flag("", key.as_str().starts_with('-'))
-                    .argument(key)
-            }
+command.erasure(key, types, *discard) }
             Self::CancelTimer { name } if name.starts_with('-') => {
                 Command::new("timers cancel --").argument(name)
             }
@@ -418,6 +432,15 @@ impl Command {
 
     pub(super) fn argument(self, value: impl ToString) -> Self {
         Self(format!("{} {}", self.0, shell_word(&value.to_string())))
+    }
+
+    fn erasure(self, key: &OrderingKey, types: &[EventType], discard: bool) -> Self {
+        let command = (types.iter()).fold(self, |command, name| command.option("type", Some(name)));
+        // The flag without a name ends the options.
+        command
+            .flag("discard", discard)
+            .flag("", key.as_str().starts_with('-'))
+            .argument(key)
     }
 
     fn filter(self, filter: Filter<'_>) -> Self {

@@ -34,6 +34,7 @@
 mod access;
 mod act;
 mod action;
+mod again;
 mod behind;
 mod deliveries;
 mod erase;

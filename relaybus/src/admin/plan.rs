@@ -81,7 +81,7 @@ impl Plan {
         count
     }
 
-    fn has_nothing_to_do(&mut self, why: impl Into<String>) {
+    pub(super) fn has_nothing_to_do(&mut self, why: impl Into<String>) {
         self.count = Some(Count::Exact(0));
         self.warnings.push(why.into());
     }
@@ -96,7 +96,8 @@ impl Admin {
     /// Returns `RELAYBUS_CONFIGURATION` if the action is unsafe or invalid. A requeue must not be spread over more than
     /// 30 days. A purge must have a minimum age. A reassignment of deliveries must name two different handlers, and no
     /// worker may still be running the source handler. A handler can be unsubscribed only if no worker runs it, and
-    /// backfilled only if it is subscribed. It cannot be paused or resumed during a backfill. Returns the store's error if
+    /// backfilled only if it is subscribed. It cannot be paused or resumed during a backfill. A backfill cannot repeat
+    /// a whole history if events may have been purged. Returns the store's error if
     /// a query fails.
     ///
     /// # Cancel safety
@@ -114,7 +115,11 @@ impl Admin {
             return Err(refusal);
         }
         let id = format!("{:032x}", Chance::default().bits());
-        let mut plan = Plan::new(id, at, action.clone());
+        self.describe(Plan::new(id, at, action)).await
+    }
+
+    async fn describe(&self, mut plan: Plan) -> Result<Plan> {
+        let (action, at) = (plan.action.clone(), plan.at);
         match &action {
             Action::Requeue {
                 selection,
@@ -142,6 +147,7 @@ impl Admin {
             | Action::Deliver { delivery } => {
                 self.plan_one(&mut plan, delivery).await?;
             }
+            Action::DeliverAgain { delivery } => self.plan_deliver_again(&mut plan, delivery).await?,
             Action::Pause(target) | Action::Resume(target) => {
                 self.plan_pause(&mut plan, target).await?
             }
@@ -172,6 +178,9 @@ impl Admin {
             Action::SkipBackfill { handler } => self.plan_skip_backfill(&mut plan, handler).await?,
             Action::Backfill { handler, since } => {
                 self.plan_backfill(&mut plan, handler, *since).await?
+            }
+            Action::BackfillAgain { handler, since } => {
+                self.plan_backfill_again(&mut plan, handler, *since).await?
             }
         }
         self.warn_of_crashes(&mut plan).await?;

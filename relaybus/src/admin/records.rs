@@ -251,7 +251,7 @@ impl Progress {
         let deliveries = |count: u64| counted(Count::Exact(count), "delivery", "deliveries");
         let removed = counted(Count::Exact(self.selected), "subscription", "subscriptions");
         match self.action {
-            Action::Backfill { .. } => format!(
+            Action::Backfill { .. } | Action::BackfillAgain { .. } => format!(
                 "{} added after scanning {}",
                 deliveries(record.count.saturating_sub(self.uncounted)),
                 counted(Count::Exact(self.selected), "event", "events")
@@ -293,7 +293,7 @@ impl Progress {
             Action::Purge { .. } => format!("{count} purged"),
             Action::SkipBackfill { .. } => "Nothing changed".to_owned(),
             Action::RunNow { .. } => "The delivery is due now".to_owned(),
-            Action::Deliver { .. } => "The delivery was created".to_owned(),
+            Action::Deliver { .. } | Action::DeliverAgain { .. } => "The delivery was created".to_owned(),
             Action::GiveUp { .. } => "The delivery is now a dead letter".to_owned(),
             Action::Pause(_) => "Paused".to_owned(),
             Action::Resume(_) => "Resumed".to_owned(),
@@ -308,7 +308,7 @@ impl Progress {
                 counted(Count::Exact(self.skipped), "erased event", "erased events");
             done += &format!(", {erased} skipped");
         }
-        if let (Action::Backfill { since, .. }, Some(oldest_at)) = (&self.action, self.oldest_at)
+        if let (Action::Backfill { since, .. } | Action::BackfillAgain { since, .. }, Some(oldest_at)) = (&self.action, self.oldest_at)
             && record.is_finished
             && since.is_none_or(|since| since < oldest_at)
         {
@@ -337,7 +337,7 @@ impl Progress {
                 Action::HandOver { .. } => {
                     ". Some deliveries of an ordering key may now belong to the old handler and others to the new handler"
                 }
-                Action::Backfill { .. } => ". The handler stays paused until you resume it",
+                Action::Backfill { .. } | Action::BackfillAgain { .. } => ". The handler stays paused until you resume it",
                 _ => "",
             };
             return format!("{done}; the rest was skipped because {why}{split}");
@@ -370,6 +370,19 @@ impl Admin {
             .records(before, limit.clamp(1, MAX_PAGE))
             .await?;
         Ok(self.shown(&records))
+    }
+
+    /// Reads the whole audit log, and returns what `pick` finds in it, newest first.
+    pub(crate) async fn search_audit_log<T>(&self, pick: fn(Record) -> Option<T>) -> Result<Vec<T>> {
+        let (mut found, mut before): (Vec<T>, Option<u64>) = (Vec::new(), None);
+        loop {
+            let records = self.store().records(before, MAX_PAGE).await?;
+            before = records.get(MAX_PAGE - 1).map(|last| last.number);
+            found.extend(records.into_iter().filter_map(pick));
+            if before.is_none() {
+                return Ok(found);
+            }
+        }
     }
 
     pub(super) fn shown(&self, records: &[Record]) -> Vec<ActionRecord> {

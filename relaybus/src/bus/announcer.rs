@@ -12,6 +12,7 @@
 //! | Another bus, a requeue, a hand-over or a deletion comes first | The mark fails, so the transaction rolls back. The pass lists the page again. |
 //! | An erasure deletes a dead letter that is being marked | The deletion waits for the commit, so the erasure then finds the event. |
 //! | A requeued delivery dies again | The requeue has ended the mark. The claim counter has changed, so the event gets another id. |
+//! | A delivery that an operator has repeated dies | Its claim counter began anew. If an earlier death has its id, the id gains the time. |
 //! | Release 0.12.0 announces the same death | The event's id derives from the death, so the store keeps the first. |
 //! | A key is busy, or its event cannot be sealed or stored | The pass announces the page key by key. It skips that key's later deaths too, which keeps their order. |
 //! | A key is always busy | At its end, the pass queues for the busy keys until one wait fails. Each pass begins with another key. |
@@ -193,12 +194,13 @@ impl Pass<'_> {
             let original: Option<&Envelope> = stored.get(dead.id.event_id()).copied();
             // A delayed delivery has no key until it is due.
             let key: Option<OrderingKey> = original.map_or(&dead.key, |event| &event.key).clone();
+            let earlier: Option<&Envelope> = stored.get(&announcement_id(dead)).copied();
             let event = match () {
                 () if self.skips(key.as_ref()) => continue,
                 // The failure of an announcement is not announced, so that no loop can arise.
                 () if dead.event_type == DeadLettered::TYPE => Ok(None),
-                () if stored.contains_key(&announcement_id(dead)) => Ok(None),
-                () => announcement(self.engine, dead, key.clone(), original),
+                () if earlier.is_some_and(|one| Some(one.occurred_at) >= dead.died_at) => Ok(None),
+                () => announcement(self.engine, dead, key.clone(), original, earlier.is_some()),
             };
             let dead: Delivery = dead.clone();
             match event {

@@ -132,6 +132,7 @@ impl<S: EventStore> RelayBusBuilder<S> {
             tracer: self.tracer,
             sealer: self.sealer,
             finished_events: Default::default(),
+            waiters: Default::default(),
             has_recorded_retention: false.into(),
             middleware: self.middleware,
             dispatchers: dispatchers.clone(),

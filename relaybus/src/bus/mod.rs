@@ -26,6 +26,7 @@ mod transaction;
 mod transport_owners;
 mod transports;
 mod until_idle;
+mod wait_for;
 mod warnings;
 
 pub use crate::engine::{

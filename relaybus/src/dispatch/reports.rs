@@ -10,7 +10,7 @@ use crate::observe::{
     RetryScheduled, Stage, log_attempt,
 };
 use crate::store::Verdict;
-use crate::store::operate::ErrorId;
+use crate::store::operate::{DeliveryOutcome, ErrorId};
 
 const FAILING: &str = "deliveries are failing and will be retried";
 const CONFLICTING: &str = "the handler's transactions keep conflicting and will be retried: \
@@ -18,6 +18,7 @@ const CONFLICTING: &str = "the handler's transactions keep conflicting and will 
 
 pub(super) fn completed(engine: &Engine, attempt: AttemptInfo<'_>) {
     engine.delivery_finished(&attempt.event.id);
+    engine.waiters.report(attempt, DeliveryOutcome::Done);
     // A first attempt says nothing about the events that have failed.
     if attempt.number > 1
         && let Some(spec) = engine.handlers.by_id.get(attempt.handler)
@@ -107,6 +108,7 @@ fn dead_lettered(engine: &Engine, failure: &PendingFailure, error: &ErrorInfo) {
     let attempt = failure.info();
     let spec = engine.handlers.by_id.get(attempt.handler);
     engine.delivery_finished(&attempt.event.id);
+    engine.waiters.report(attempt, DeliveryOutcome::Dead);
     log_attempt!(warn, attempt, error = %Escaped(&error.message), "delivery dead-lettered");
     let settlement = &failure.settlement;
     if settlement.may_park

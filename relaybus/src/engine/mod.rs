@@ -28,6 +28,7 @@ mod store_time;
 mod subscribers;
 mod timer_body;
 mod transaction_health;
+mod waiters;
 mod wake;
 
 pub use crate::envelope::DEFAULT_SOURCE;
@@ -100,6 +101,7 @@ pub(crate) struct Engine {
     pub(crate) tracer: Option<Arc<dyn Tracer>>,
     pub(crate) sealer: Option<Box<dyn Sealer>>,
     pub(crate) finished_events: FinishedEvents,
+    pub(crate) waiters: waiters::Waiters,
     pub(crate) has_recorded_retention: AtomicBool,
     pub(crate) middleware: Option<Middleware>,
     /// Wakes the dispatchers of the running bus.

@@ -3,13 +3,13 @@
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
-use super::retention::{LAST_PURGE, Record, Records, Retention, is_within};
+use super::retention::{LAST_PURGE, Record, Records, Retention, Setting, is_within};
 use super::{Engine, RetainPayloads};
 use crate::clock::Timestamp;
 use crate::error::Result;
 use crate::escaped::Escaped;
 use crate::store::StateKind;
-use crate::store::operate::Existing;
+use crate::store::operate::{EventSearch, Existing, ReportKind};
 
 impl Engine {
     /// Whether this bus collects the events that it finishes, in order to erase them.
@@ -23,7 +23,8 @@ impl Engine {
     pub(crate) async fn announce_retention(&self) -> Duration {
         let (now, interval) = (self.now(), self.options.retention.interval);
         let read: Result<Records> = Records::read(self.store.state()).await;
-        self.record_retention(read.as_ref().unwrap_or(&Records::default()))
+        let is_first: bool = read.as_ref().is_ok_and(|one| one.last_purge.is_none());
+        self.record_retention(read.as_ref().unwrap_or(&Records::default()), is_first)
             .await;
         let Ok(records) = read else {
             return interval;
@@ -48,14 +49,14 @@ impl Engine {
     /// Records the settings of a bus that has not started, unless an earlier call has.
     pub(crate) async fn record_retention_once(&self) {
         if !self.has_recorded_retention.load(Relaxed) {
-            self.record_retention(&Records::default()).await;
+            self.record_retention(&Records::default(), false).await;
         }
     }
 
     /// Reads the retention of a purge, and records again what an operator or a restore has removed.
     pub(crate) async fn retention_of_purge(&self) -> Result<Retention> {
         let records: Records = Records::read(self.store.state()).await?;
-        self.record_retention(&records).await;
+        self.record_retention(&records, false).await;
         Ok(records.applied_to(self.options.retention.settings()))
     }
 
@@ -69,21 +70,24 @@ impl Engine {
         );
     }
 
-    /// Writes the settings that `records` lacks.
-    async fn record_retention(&self, records: &Records) {
+    /// Writes the settings that `records` lacks. `is_first` says that no bus has recorded a start or a purge.
+    async fn record_retention(&self, records: &Records, is_first: bool) {
         let written = async {
             for setting in Vec::from_iter(self.options.retention.settings()) {
                 if records.all.iter().all(|one| one.setting != setting) {
                     let (service, renewed_at) =
                         (self.options.source.to_string(), self.asked_now().await?);
+                    let is_forever: bool = setting == Setting::Completed(Duration::MAX);
                     let record = Record {
+                        is_from_start: is_forever && is_first && self.is_unused().await.unwrap_or(false),
                         setting,
                         service,
                         renewed_at,
                     };
                     let (store, name) = (self.store.state(), setting.name());
+                    let existing = if is_forever { Existing::Keep } else { Existing::Replace };
                     store
-                        .save(StateKind::Retention, &name, &record, Existing::Replace)
+                        .save(StateKind::Retention, &name, &record, existing)
                         .await?;
                 }
             }
@@ -95,5 +99,13 @@ impl Engine {
                 tracing::warn!(error = %Escaped(&error), "could not record this bus's retention, so other buses may purge earlier: let its role write the reports, or set the retention on a worker instead");
             }
         }
+    }
+
+    /// Whether the store has no trace of a release before 0.12.0, which recorded neither starts nor purges.
+    async fn is_unused(&self) -> Result<bool> {
+        let store = self.store.admin();
+        Ok(store.events(EventSearch::Newest(None), 2).await?.items.is_empty()
+            && store.report_time(ReportKind::Worker, 0).await?.is_none()
+            && store.report_time(ReportKind::EndedWorker, 0).await?.is_none())
     }
 }

@@ -10,12 +10,14 @@ use crate::event::{EventId, OrderingKey};
 use crate::store::operate::Delivery;
 use crate::store::{NewEvent, stable_hash};
 
-/// Returns the sealed event, which has no handlers yet. `original` is the dead letter's event.
+/// Returns the sealed event, which has no handlers yet. `original` is the dead letter's event. `is_id_taken` says that an
+/// earlier death has the same [`announcement_id`].
 pub(crate) fn announcement(
     engine: &Engine,
     dead: &Delivery,
     key: Option<OrderingKey>,
     original: Option<&Envelope>,
+    is_id_taken: bool,
 ) -> Result<Option<NewEvent>> {
     let unknown = || ErrorInfo::of(&Error::non_retryable("the error was not recorded"));
     let letter = DeadLettered {
@@ -29,7 +31,11 @@ pub(crate) fn announcement(
         is_parked: dead.is_parked,
     };
     let mut settings = PublishSettings::default();
-    (settings.id, settings.is_global_id) = (Some(announcement_id(dead)), true);
+    let mut id: EventId = announcement_id(dead);
+    if is_id_taken {
+        id = EventId::stored(format!("{id}:{}", letter.died_at.as_micros()));
+    }
+    (settings.id, settings.is_global_id) = (Some(id), true);
     settings.occurred_at = Some(letter.died_at);
     settings.correlation_id = original.map(|event| event.correlation_id.clone());
     settings.causation_id = original.map(|event| event.id.as_str().into());

@@ -19,7 +19,7 @@ use crate::duration::IntoDuration;
 use crate::engine::{Announcement, Engine};
 use crate::envelope::Envelope;
 use crate::error::{Error, Result};
-use crate::event::{EventId, EventType};
+use crate::event::{EventId, EventType, OrderingKey};
 use crate::observe::{Interest, PublishFinished};
 use crate::store::timers::TimerFound;
 use crate::store::{AppendOutcome, EventStore, HandleOf};
@@ -46,6 +46,10 @@ use crate::trace;
 pub struct PublishReceipt {
     /// The event's id.
     pub id: EventId,
+    pub(crate) event_type: EventType,
+    /// The former names of the event's type.
+    pub(crate) formerly: &'static [EventType],
+    pub(crate) key: Option<OrderingKey>,
     is_known: bool,
     /// What the publish found under its timer's name, if it has one.
     timer: Option<TimerFound>,
@@ -481,6 +485,9 @@ async fn store<S: EventStore, H: HandleOf<S::Family> + ?Sized>(
         .zip(outcomes)
         .map(|(event, outcome)| PublishReceipt {
             id: event.envelope.id,
+            event_type: event.envelope.event_type,
+            formerly: event.formerly,
+            key: event.envelope.key,
             is_known: !event.fresh_id && matches!(outcome, AppendOutcome::Known { .. }),
             timer,
         });

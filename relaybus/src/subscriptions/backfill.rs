@@ -1,4 +1,4 @@
-//! The backfill action: delivers stored events to a handler that never had them.
+//! The backfill action: delivers stored events to a handler that never had them. `BackfillAgain` also repeats the handled ones.
 //!
 //! The action pauses the handler, scans the events, and resumes the handler. An added delivery keeps its event's place
 //! in the order of its key, so the order of the scan does not matter while the handler is paused.
@@ -16,6 +16,7 @@
 //! - *An operator pauses the handler.* That is rejected too if the backfill owns the pause, because its end removes it.
 //!   A backfill can begin after that check, so a pause that changes nothing is checked again.
 //! - *The process dies.* The cursor is in the action's record, and any worker with the handler continues from there.
+//! - *The scan meets an event twice.* The pause has kept its new delivery unfinished, so the store adds no other.
 
 use std::collections::{BTreeSet, HashSet};
 use std::time::Duration;
@@ -36,7 +37,7 @@ use crate::reports::INTERVAL;
 use crate::store::operate::bodies::each_event;
 use crate::store::operate::{Change, Count, EventSearch, Pause, PauseTarget, Record};
 use crate::store::subscriptions::{EventSummary, Scan, Subscription};
-use crate::store::{MAX_PAGE, stable_hash};
+use crate::store::stable_hash;
 
 /// The longest wait for workers to notice the pause.
 const MAX_PAUSE_WAIT: Duration = Duration::from_secs(30);
@@ -56,7 +57,7 @@ impl Admin {
         worker: &str,
     ) -> Result {
         // Workers that start together derive the same plan id, so they share one action.
-        let all = self.backfills().await?;
+        let all = self.search_audit_log(as_backfill).await?;
         let earlier: Vec<&Record> = all
             .iter()
             .filter(|(_, _, of)| of == handler)
@@ -171,19 +172,6 @@ impl Admin {
         ))
     }
 
-    /// The backfills in the audit log, newest first.
-    async fn backfills(&self) -> Result<Vec<Found>> {
-        let (mut found, mut before): (Vec<Found>, Option<u64>) = (Vec::new(), None);
-        loop {
-            let records = self.store().records(before, MAX_PAGE).await?;
-            before = records.get(MAX_PAGE - 1).map(|last| last.number);
-            found.extend(records.into_iter().filter_map(as_backfill));
-            if before.is_none() {
-                return Ok(found);
-            }
-        }
-    }
-
     pub(crate) async fn plan_backfill(
         &self,
         plan: &mut Plan,
@@ -282,6 +270,9 @@ impl Admin {
             }
             _ => {
                 self.require_only_backfill(handler, &progress.plan).await?;
+                if let Action::BackfillAgain { since: None, .. } = progress.action {
+                    self.require_whole_history(handler).await?;
+                }
                 progress.stage = Stage::Paused;
                 Change::Pause(Pause {
                     target,
@@ -383,15 +374,18 @@ impl Admin {
         if progress.place.is_none() {
             progress.stage = Stage::Scanned;
         }
-        let is_missing = |event: &EventSummary| {
+        let repeats: bool = matches!(progress.action, Action::BackfillAgain { .. });
+        let is_wanted = |event: &EventSummary| {
             progress.types.contains(&event.event_type)
                 && since.is_none_or(|since| event.stored_at >= since)
-                && event.lacks(handler)
+                && (event.lacks(handler) || repeats && event.handlers.contains(handler))
         };
-        let missing = page.items.into_iter().filter(is_missing);
+        let wanted = page.items.into_iter().filter(is_wanted);
         let (erased, intact): (Vec<EventSummary>, Vec<EventSummary>) =
-            missing.partition(|event| event.is_erased);
+            wanted.partition(|event| event.is_erased);
         progress.skipped += erased.len() as u64;
+        let (intact, had): (Vec<EventSummary>, Vec<EventSummary>) =
+            intact.into_iter().partition(|event| event.lacks(handler));
         let mut ids = Vec::from_iter(intact.iter().map(|event| event.id.clone()));
         if handler.is_route() {
             let doubtful = intact
@@ -407,8 +401,12 @@ impl Admin {
             .await?;
             ids.retain(|id| !foreign.contains(id));
         }
-        let change = Change::Deliver(handler.clone(), ids);
-        Ok(NextChange::One(change))
+        let mut changes = vec![(Change::Deliver(handler.clone(), ids), progress.updated_at)];
+        if !had.is_empty() {
+            let had: Vec<EventId> = had.into_iter().map(|event| event.id).collect();
+            changes.push((Change::DeliverAgain(handler.clone(), had), progress.updated_at));
+        }
+        Ok(NextChange::Each(changes))
     }
 
     /// Whether a route's backfill takes the events without a delivery whatever their source.
@@ -445,7 +443,7 @@ impl Admin {
 fn as_backfill(record: Record) -> Option<Found> {
     let progress: Progress = Progress::of(&record).ok()?;
     match progress.action.clone() {
-        Action::Backfill { handler, .. } => Some((record, progress, handler)),
+        Action::Backfill { handler, .. } | Action::BackfillAgain { handler, .. } => Some((record, progress, handler)),
         _ => None,
     }
 }

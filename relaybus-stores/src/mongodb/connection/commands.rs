@@ -107,6 +107,12 @@ impl<'a> Commands<'a> {
         self
     }
 
+    /// Also keeps one snapshot on a replica set, where a long read otherwise moves to a newer one each time it yields.
+    pub(crate) fn in_snapshot_everywhere(mut self) -> Self {
+        self.read_concern = "snapshot";
+        self
+    }
+
     fn millis(&self) -> i32 {
         i32::try_from(self.limit.as_millis())
             .unwrap_or(i32::MAX)

@@ -15,7 +15,7 @@
 //! | `p`, `hd` | event | payload and headers as JSON text, which preserves every byte |
 //! | `hs` | event | every handler that ever had a delivery of it, unless that was reassigned by a hand-over |
 //! | `rm`, `ho` | event | the handlers whose deliveries were removed unhandled; those that were handed over |
-//! | `g` | event | the number of hand-overs (reassignments of a delivery to another handler) |
+//! | `g` | event | the number of hand-overs (reassignments of a delivery to another handler) and of repeated deliveries |
 //! | `h` | delivery | the handler; removed on completion, unless the completion history is kept |
 //! | `l` | delivery | the bucket, while the delivery is pending or processing |
 //! | `u` or `d` | delivery | the due time: `u` without `k`, `d` with `k`; renamed to `v` once it is dead or completed |

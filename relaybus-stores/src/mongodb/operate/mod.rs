@@ -25,6 +25,7 @@
 //!   the same entry number also conflict.
 //! - *The outcome of the commit is unknown.* The step returns an error, and the caller may send the same step again.
 
+mod again;
 mod changes;
 mod cursor;
 mod dead;
@@ -50,7 +51,7 @@ use relaybus::clock::Timestamp;
 use relaybus::event::{EventId, OrderingKey};
 use relaybus::registry::HandlerId;
 use relaybus::store::operate::{
-    AdminStore, Answer, Chain, Count, Counting, DatabaseProblem, DeadGroup, DeadRange, Delivery,
+    AdminStore, Answer, Chain, Count, Counting, DatabaseProblem, DeadGroup, DeadRange, Delivery, DeliveryFacts, Sought,
     EventSearch, Existing, Listing, Located, Page, Pause, Queue, Record, Report, ReportKind,
     Session, Step, StoredEvent,
 };
@@ -165,6 +166,7 @@ impl AdminStore for Operator {
             -> Page<Delivery> = Self::read_page;
         fn locate(event: &'a EventId) -> Option<Located> = Self::read_located;
         fn locate_deliveries(ids: &'a [DeliveryId]) -> Vec<Delivery> = Self::read_deliveries;
+        fn delivery_facts(sought: &'a [Sought]) -> Vec<DeliveryFacts> = Self::read_facts;
         fn chain(delivery: &'a Delivery) -> Option<Chain> = Self::read_chain;
         fn dead_groups(handler: Option<&'a HandlerId>, counted: u64, limit: usize)
             -> Vec<DeadGroup> = Self::read_groups;

@@ -107,6 +107,7 @@ impl Operator {
                     self.give_up(commands, one, error, *parks, now).await?
                 }
                 Change::Deliver(to, events) => self.deliver(commands, to, events, now).await?,
+                Change::DeliverAgain(to, ids) => self.deliver_again(commands, to, ids, now).await?,
                 Change::Pause(pause) => self.pause(commands, pause).await?,
                 Change::Resume(target) | Change::EndPause(target) => {
                     self.resume(commands, target, change).await?

@@ -32,6 +32,7 @@
 //!
 //! Queries lock no rows. `admin_query` documents their limits.
 
+mod again;
 mod database_problems;
 mod dead;
 mod deliver;
@@ -60,7 +61,7 @@ use relaybus::clock::Timestamp;
 use relaybus::event::{EventId, OrderingKey};
 use relaybus::registry::HandlerId;
 use relaybus::store::operate::{
-    AdminStore, Answer, Chain, Count, Counting, DatabaseProblem, DeadGroup, DeadRange, Delivery,
+    AdminStore, Answer, Chain, Count, Counting, DatabaseProblem, DeadGroup, DeadRange, Delivery, DeliveryFacts, Sought,
     EventSearch, Existing, Listing, Located, Page, Pause, Queue, Record, Report, ReportKind,
     Session, Step, StoredEvent, Waiters,
 };
@@ -126,6 +127,7 @@ impl AdminStore for Operator {
             -> Page<Delivery> = page::read;
         fn locate(event: &'a EventId) -> Option<Located> = locate::event;
         fn locate_deliveries(ids: &'a [DeliveryId]) -> Vec<Delivery> = locate::deliveries;
+        fn delivery_facts(sought: &'a [Sought]) -> Vec<DeliveryFacts> = again::delivery_facts;
         fn chain(delivery: &'a Delivery) -> Option<Chain> = locate::chain;
         fn dead_groups(handler: Option<&'a HandlerId>, counted: u64, limit: usize)
             -> Vec<DeadGroup> = dead::groups;

@@ -12,6 +12,7 @@ use relaybus::{Error, Result, clock::Timestamp, registry::HandlerId};
 use sqlx::Row;
 use sqlx::postgres::PgRow;
 
+use super::again::deliver_again;
 use super::deliver::deliver;
 use super::hand_over::hand_over;
 use super::pauses::{pause_binds, target_binds};
@@ -123,7 +124,7 @@ impl<'a> PreparedStep<'a> {
         let (mut resumes, mut slack): (bool, Option<f64>) = (false, None);
         for (change, _) in &step.changes {
             match change {
-                Change::Deliver(handler, _) => named.push(handler.clone()),
+                Change::Deliver(to, _) | Change::DeliverAgain(to, _) => named.push(to.clone()),
                 Change::Pause(pause) => named.push(pause.target.handler.clone()),
                 Change::HandOver { from, to, .. }
                     if store.db.schema.known_handler(from).await?.is_some() =>
@@ -238,6 +239,7 @@ impl<'a> PreparedStep<'a> {
                     connection.rows(&sql.give_up, binds).await?.len()
                 }
                 Change::Deliver(to, ids) => deliver(sql, connection, ids, number(to), now).await?,
+                Change::DeliverAgain(to, ids) => deliver_again(sql, connection, ids, (to, number(to)), now).await?,
                 Change::Pause(pause) => {
                     connection.rows(&sql.pause, pause_binds(pause)).await?.len()
                 }

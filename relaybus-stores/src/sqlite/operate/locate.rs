@@ -6,7 +6,7 @@
 //! changes the due time of a delivery without a key must therefore raise its `claims` or set `moved`.
 
 use relaybus::store::DeliveryId;
-use relaybus::store::operate::{COUNTED, Chain, Count, Delivery, Located, largest_body};
+use relaybus::store::operate::{COUNTED, Chain, Count, Delivery, DeliveryFacts, Sought, Located, largest_body};
 use relaybus::{Result, event::EventId};
 use sqlx::Row;
 use sqlx::sqlite::SqliteRow;
@@ -15,7 +15,7 @@ use super::Operator;
 use super::events::id_list;
 use super::rows::{delivery, stored_event};
 use crate::sqlite::connection::call::{last_rows, rows};
-use crate::sqlite::encoding::args::{Binds, encode_id, integer};
+use crate::sqlite::encoding::args::{Binds, JsonText, encode_id, integer, json_array};
 
 pub(super) async fn locate(store: &Operator, event: &EventId) -> Result<Option<Located>> {
     let binds = Binds::default()
@@ -41,6 +41,23 @@ pub(super) async fn deliveries(store: &Operator, ids: &[DeliveryId]) -> Result<V
     store
         .fetch(&store.db.sql.operate.locate_deliveries, binds, delivery)
         .await
+}
+
+pub(super) async fn facts(store: &Operator, sought: &[Sought]) -> Result<Vec<DeliveryFacts>> {
+    let rows = sought.iter().map(|(id, _)| {
+        let event: String = hex::encode(encode_id(id.event_id().as_str()));
+        format!("[\"{event}\",{}]", JsonText(id.handler().as_str()))
+    });
+    let read = |row: &SqliteRow| {
+        Ok(DeliveryFacts {
+            is_dead: row.try_get(0)?,
+            is_listed: row.try_get(1)?,
+            is_removed: row.try_get(2)?,
+            is_handed_over: row.try_get(3)?,
+        })
+    };
+    let binds = Binds::default().with("rows", json_array(rows));
+    (store.fetch(&store.db.sql.operate.delivery_facts, binds, read)).await
 }
 
 pub(super) async fn chain(store: &Operator, of: &Delivery) -> Result<Option<Chain>> {

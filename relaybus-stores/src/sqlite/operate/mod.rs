@@ -55,7 +55,7 @@ use relaybus::clock::Timestamp;
 use relaybus::event::{EventId, OrderingKey};
 use relaybus::registry::HandlerId;
 use relaybus::store::operate::{
-    AdminStore, Answer, Chain, Count, Counting, DatabaseProblem, DeadGroup, DeadRange, Delivery,
+    AdminStore, Answer, Chain, Count, Counting, DatabaseProblem, DeadGroup, DeadRange, Delivery, DeliveryFacts, Sought,
     EventSearch, Existing, Listing, Located, Page, Pause, Queue, Record, Report, ReportKind,
     Session, Step, StoredEvent, Waiters,
 };
@@ -132,6 +132,7 @@ impl AdminStore for Operator {
             -> Page<Delivery> = page::page;
         fn locate(event: &'a EventId) -> Option<Located> = locate::locate;
         fn locate_deliveries(ids: &'a [DeliveryId]) -> Vec<Delivery> = locate::deliveries;
+        fn delivery_facts(sought: &'a [Sought]) -> Vec<DeliveryFacts> = locate::facts;
         fn chain(delivery: &'a Delivery) -> Option<Chain> = locate::chain;
         fn dead_groups(handler: Option<&'a HandlerId>, counted: u64, limit: usize)
             -> Vec<DeadGroup> = dead::groups;

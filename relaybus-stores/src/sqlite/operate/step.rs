@@ -4,16 +4,17 @@ use std::ops::Range;
 
 use relaybus::store::operate::{Change, Delivery, ErrorId, Record, Step};
 use relaybus::store::{ERASED_HEADERS, StoreTransaction, TransactionOptions};
-use relaybus::{Result, event::EventId};
+use relaybus::{Result, clock::Timestamp, event::EventId, registry::HandlerId};
 use sqlx::Row;
 use sqlx::sqlite::{SqliteConnection, SqliteRow};
 
+use super::events::id_list;
 use super::hand_over::hand_over;
 use super::pauses::{pause_binds, target_binds};
 use super::rows::dead_binds;
 use super::{Operator, parked};
 use crate::sqlite::connection::call::{Call, changes, first_row, run};
-use crate::sqlite::encoding::args::{Binds, encode_id, integer, json_array};
+use crate::sqlite::encoding::args::{Binds, encode_id, integer};
 use crate::sqlite::retention::purge::Deletes;
 
 pub(super) async fn apply(store: &Operator, step: &Step) -> Result<Record> {
@@ -112,13 +113,12 @@ async fn change(
                 (vec![Call::new(give_up, with_key(binds, delivery))], 0..1)
             }
             Change::Deliver(handler, events) => {
-                let quoted = |id: &EventId| format!("\"{}\"", hex::encode(encode_id(id.as_str())));
-                let binds = Binds::default()
-                    .with("to", handler.as_str())
-                    .with("now", now.as_micros())
-                    .with("ids", json_array(events.iter().map(quoted)))
-                    .with("erased", ERASED_HEADERS);
+                let binds = deliver_binds(handler, events, now);
                 (vec![Call::new(&sql.deliver, binds)], 1..2)
+            }
+            Change::DeliverAgain(handler, events) => {
+                let binds = deliver_binds(handler, events, now);
+                (vec![Call::new(&sql.deliver_again, binds)], 0..1)
             }
             Change::Pause(pause) => (vec![Call::new(&sql.pause, pause_binds(pause))], 0..1),
             Change::Resume(target) | Change::EndPause(target) => {
@@ -151,6 +151,14 @@ async fn change(
         }
     }
     Ok((affected, has_more))
+}
+
+fn deliver_binds(handler: &HandlerId, events: &[EventId], now: Timestamp) -> Binds {
+    Binds::default()
+        .with("to", handler.as_str())
+        .with("now", now.as_micros())
+        .with("ids", id_list(events.iter()))
+        .with("erased", ERASED_HEADERS)
 }
 
 fn pending_binds(delivery: &Delivery) -> Binds {

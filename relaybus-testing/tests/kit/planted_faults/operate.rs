@@ -4,7 +4,7 @@ use std::ops::Range;
 use std::time::Duration;
 
 use relaybus::store::operate::{
-    AdminStore, Answer, Chain, Change, Count, Counting, DeadGroup, DeadRange, Delivery,
+    AdminStore, Answer, Chain, Change, Count, Counting, DeadGroup, DeadRange, Delivery, DeliveryFacts, Sought,
     EventSearch, Existing, Listing, Located, Page, Pause, Queue, Record, Report, ReportKind,
     Session, Step, StoredEvent,
 };
@@ -32,6 +32,16 @@ impl AdminStore for Mutant {
         after: Option<&'a str>,
     ) -> Answer<'a, Page<EventId>> {
         self.inner.parts().admin.ids_of_key(key, after)
+    }
+
+    fn delivery_facts<'a>(&'a self, sought: &'a [Sought]) -> Answer<'a, Vec<DeliveryFacts>> {
+        Box::pin(async move {
+            let mut found = self.inner.parts().admin.delivery_facts(sought).await?;
+            for facts in &mut found {
+                facts.is_removed &= !self.is(Fault::TakesRemovedForDone);
+            }
+            Ok(found)
+        })
     }
 
     fn count_completed(&self) -> Answer<'_, u64> {

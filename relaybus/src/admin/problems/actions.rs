@@ -42,7 +42,7 @@ impl Admin {
 
 fn backfilled(record: &ActionRecord) -> Option<&HandlerId> {
     match &record.action {
-        Action::Backfill { handler, .. } => Some(handler),
+        Action::Backfill { handler, .. } | Action::BackfillAgain { handler, .. } => Some(handler),
         _ => None,
     }
 }

@@ -18,7 +18,7 @@ use crate::error::Result;
 use crate::event::{EventId, OrderingKey};
 use crate::handler_id::HandlerId;
 use crate::store::operate::{
-    AdminStore, Answer, Chain, Count, Counting, DeadGroup, DeadRange, Delivery, EventSearch,
+    AdminStore, Answer, Chain, Count, Counting, DeadGroup, DeadRange, Delivery, DeliveryFacts, Sought, EventSearch,
     Existing, Listing, Located, Page, Pause, Queue, Record, Report, ReportKind, Session, Step,
     StoredEvent,
 };
@@ -61,6 +61,11 @@ impl AdminStore for MemoryParts {
 
     fn locate<'a>(&'a self, event: &'a EventId) -> Answer<'a, Option<Located>> {
         self.answer(move |state| Ok(state.locate(event)))
+    }
+
+    fn delivery_facts<'a>(&'a self, sought: &'a [Sought]) -> Answer<'a, Vec<DeliveryFacts>> {
+        let facts = |state: &State, (id, _): &Sought| state.facts(id).unwrap_or_default();
+        self.answer(move |state| Ok(sought.iter().map(|one| facts(state, one)).collect()))
     }
 
     fn chain<'a>(&'a self, delivery: &'a Delivery) -> Answer<'a, Option<Chain>> {

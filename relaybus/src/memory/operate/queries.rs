@@ -6,9 +6,10 @@ use super::page::{death_in, death_of};
 use crate::clock::Timestamp;
 use crate::event::EventId;
 use crate::handler_id::HandlerId;
-use crate::memory::state::{self, Place, State};
+use crate::memory::state::{self, Place, State, Status};
+use crate::store::DeliveryId;
 use crate::store::operate::{
-    Chain, Count, Counting, DeadGroup, DeadRange, Delivery, Located, Queue,
+    Chain, Count, Counting, DeadGroup, DeadRange, Delivery, DeliveryFacts, Located, Queue,
 };
 
 impl State {
@@ -60,6 +61,20 @@ impl State {
         Some(Located {
             event: self.show_event(row),
             deliveries: row.handlers.iter().filter_map(show).collect(),
+        })
+    }
+
+    pub(super) fn facts(&self, id: &DeliveryId) -> Option<DeliveryFacts> {
+        let Place { queue, position } = self.place_of(id)?;
+        let row = self.events.get(&position)?;
+        Some(DeliveryFacts {
+            is_dead: row.delivery(queue).and_then(|own| match own.status {
+                Status::Completed { .. } => None,
+                status => Some(matches!(status, Status::Dead { .. })),
+            }),
+            is_listed: row.handlers.contains(&queue),
+            is_removed: row.removed.contains(&queue),
+            is_handed_over: row.handed_over.contains(&queue),
         })
     }
 

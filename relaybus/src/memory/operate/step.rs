@@ -6,8 +6,8 @@ use crate::handler_id::HandlerId;
 use crate::memory::MemoryParts;
 use crate::memory::admin::public_status;
 use crate::memory::state::{Place, State, Status};
-use crate::store::DeliveryStatus;
-use crate::store::operate::{Answer, Change, Delivery, ErrorId, Pause, PauseTarget, Record, Step};
+use crate::store::{DeliveryId, DeliveryStatus, is_erased};
+use crate::store::operate::{Answer, Change, Delivery, DeliveryOutcome, ErrorId, Pause, PauseTarget, Record, Step};
 
 /// Whether a change found its row.
 type Hit = Option<()>;
@@ -56,6 +56,7 @@ impl State {
                     self.give_up(seen, error, *parks, now).is_some().into()
                 }
                 Change::Deliver(handler, all) => count(all, |id| self.deliver(handler, id, now)),
+                Change::DeliverAgain(to, all) => count(all, |id| self.deliver_again(to, id, now)),
                 Change::Pause(pause) => self.pause(pause).is_some().into(),
                 Change::Resume(target) | Change::EndPause(target) => {
                     self.resume(target, change).into()
@@ -148,6 +149,16 @@ impl State {
             let queue = self.queue_of(handler);
             self.add_pending(Place { queue, position }, due_at);
         })
+    }
+
+    fn deliver_again(&mut self, handler: &HandlerId, event: &EventId, now: Timestamp) -> Hit {
+        let id = DeliveryId::new(handler.clone(), event.clone());
+        let (place, outcome) = (self.place_of(&id)?, self.facts(&id)?.outcome());
+        let row = self.events.get_mut(&place.position)?;
+        (outcome == DeliveryOutcome::Done && !is_erased(&row.event)).then_some(())?;
+        row.handlers.retain(|had| *had != place.queue);
+        self.set_status(place, None, |_| {});
+        self.deliver(handler, event, now)
     }
 
     fn pause(&mut self, pause: &Pause) -> Hit {

@@ -12,7 +12,7 @@ use crate::clock::Timestamp;
 use crate::event::{EventId, OrderingKey};
 use crate::handler_id::HandlerId;
 use crate::store::operate::{
-    AdminStore, Answer, Chain, Count, Counting, DatabaseProblem, DeadGroup, DeadRange, Delivery,
+    AdminStore, Answer, Chain, Count, Counting, DatabaseProblem, DeadGroup, DeadRange, Delivery, DeliveryFacts, Sought,
     EventSearch, Existing, Listing, Located, Page, Pause, Queue, Record, Report, ReportKind,
     Session, Step, StoredEvent, Waiters,
 };
@@ -199,6 +199,7 @@ impl<I: Interceptor> AdminStore for Through<I> {
         fn page(listing: &'a Listing, after: Option<&'a str>, limit: usize) -> Page<Delivery>;
         fn locate(event: &'a EventId) -> Option<Located>;
         fn locate_deliveries(ids: &'a [DeliveryId]) -> Vec<Delivery>;
+        fn delivery_facts(sought: &'a [Sought]) -> Vec<DeliveryFacts>;
         fn chain(delivery: &'a Delivery) -> Option<Chain>;
         fn dead_groups(handler: Option<&'a HandlerId>, counted: u64, limit: usize)
             -> Vec<DeadGroup>;

@@ -23,6 +23,7 @@ mod count;
 mod database_problem;
 mod delivery;
 mod error_id;
+mod outcome;
 mod queries;
 mod reports;
 mod step;
@@ -35,6 +36,7 @@ pub use database_problem::Waiters;
 pub use delivery::{Chain, Delivery, FAILURES_KEPT, Failure, Located, StoredEvent};
 pub use error_id::ErrorId;
 pub(crate) use error_id::pattern_of;
+pub use outcome::{DeliveryFacts, DeliveryOutcome, Sought};
 #[doc(hidden)]
 pub use queries::invalid_cursor;
 pub use queries::{
@@ -61,6 +63,8 @@ use crate::error::Result;
 use crate::event::{EventId, OrderingKey};
 use crate::handler_id::HandlerId;
 
+/// The maximum number of deliveries in one call of [`AdminStore::delivery_facts`].
+pub(crate) const MAX_SOUGHT: usize = 5_000;
 /// The maximum number of concurrent lookups in the default [`AdminStore::locate_deliveries`].
 const MAX_LOOKUPS: usize = 4;
 
@@ -167,6 +171,11 @@ pub trait AdminStore: Send + Sync {
             Ok(found)
         })
     }
+
+    /// Returns the facts of each of up to 5,000 deliveries, in the same order. All facts of a delivery must come from one
+    /// snapshot of committed data. While [`wait_for`](crate::RelayBus::wait_for) waits, it calls this ten times per second, so use one
+    /// query.
+    fn delivery_facts<'a>(&'a self, sought: &'a [Sought]) -> Answer<'a, Vec<DeliveryFacts>>;
 
     /// Returns the position of `delivery` among the unfinished deliveries with the same handler and key. Returns
     /// `None` if the delivery has no key, or if the key has no unfinished deliveries.

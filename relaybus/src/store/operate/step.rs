@@ -98,6 +98,10 @@ pub enum Change {
     /// immediately, unless the event was published with a delay: it then keeps its due time, even a past one, so that
     /// the delayed events of a key join it in due order. An erased event gets no delivery.
     Deliver(HandlerId, Vec<EventId>),
+    /// Creates a new delivery, as [`Deliver`](Self::Deliver) does, of each listed event whose delivery to the handler is
+    /// [done](super::DeliveryOutcome::Done). It replaces the entry in the completion history. A purge or an erasure that has
+    /// found the event finished before must then spare it.
+    DeliverAgain(HandlerId, Vec<EventId>),
     /// Pauses a handler or key, even if the handler has no deliveries yet. If the target is already paused, the
     /// existing pause is kept and no row counts as affected.
     Pause(Pause),

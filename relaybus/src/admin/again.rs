@@ -1,0 +1,89 @@
+//! Plans the actions that repeat handled deliveries, and protects a rebuild from an incomplete history.
+//!
+//! **Invariant:** a backfill repeats a handler's whole history only if no event can have been purged. Events are deleted in two ways:
+//!
+//! | Purge | Why none has happened |
+//! | --- | --- |
+//! | Retention, also of release 0.12.0 | It obeys the record `completed=forever`, which says whether it was written before the store's first event. A record that is cleared, or renewed by 0.12.0, loses that fact. |
+//! | An operator's, of any release | Each of its transactions adds its deletions to its audit log entry, which is never deleted. |
+
+use super::action::Action;
+use super::handle::Admin;
+use super::plan::Plan;
+use super::records::Progress;
+use super::why::Why;
+use crate::clock::Timestamp;
+use crate::engine::Records;
+use crate::error::{Error, Result};
+use crate::handler_id::HandlerId;
+use crate::store::DeliveryId;
+use crate::store::operate::Record;
+
+impl Admin {
+    pub(super) async fn plan_deliver_again(&self, plan: &mut Plan, id: &DeliveryId) -> Result {
+        let found = self.explain(id).await?;
+        plan.summary = format!("The delivery {id}");
+        if found.why != Why::Done {
+            plan.has_nothing_to_do(format!("Only a handled delivery can run again. {}", found.sentence));
+        } else if found.event.is_some_and(|event| event.is_erased) {
+            plan.has_nothing_to_do("The event's payload has been erased, so it cannot run again");
+        } else {
+            plan.notes.push("the delivery keeps its event's place in the key, but later events with the same key may already have run".into());
+            warn_of_repeats(plan, id.handler());
+            self.warn_of_standstill(plan, id.handler()).await?;
+        }
+        Ok(())
+    }
+
+    /// Extends the plan of a backfill.
+    pub(super) async fn plan_backfill_again(
+        &self,
+        plan: &mut Plan,
+        handler: &HandlerId,
+        since: Option<Timestamp>,
+    ) -> Result {
+        self.plan_backfill(plan, handler, since).await?;
+        plan.summary += " or has handled";
+        plan.notes.push("erased events are skipped, and so are unfinished, dead and discarded deliveries".into());
+        warn_of_repeats(plan, handler);
+        if Records::read(self.store.state()).await?.shortest_in_use().erases() {
+            plan.warnings.push("Retention erases the payloads of finished events, so do not empty a read model: it cannot be rebuilt".into());
+        }
+        if since.is_none() {
+            self.require_whole_history(handler).await?;
+        } else if let Some(cause) = self.possible_purge().await? {
+            plan.warnings.push(format!("Events may have been purged, because {cause}. A read model that you empty would lose them"));
+        }
+        Ok(())
+    }
+
+    pub(crate) async fn require_whole_history(&self, handler: &HandlerId) -> Result {
+        let Some(cause) = self.possible_purge().await? else {
+            return Ok(());
+        };
+        Err(Error::configuration(format!(
+            "cannot repeat the whole history of `{handler}`, because events may have been purged ({cause}): keep its read model, and pass `--since` to repeat the events that remain"
+        )))
+    }
+
+    /// Says why events may have been purged.
+    async fn possible_purge(&self) -> Result<Option<String>> {
+        let records: Records = Records::read(self.store.state()).await?;
+        if !records.all.iter().any(|one| one.is_from_start) {
+            return Ok(Some("the store has no record of `keep_completed()` from its first start".to_owned()));
+        }
+        let purge = |record: Record| match Progress::of(&record).ok()?.action {
+            Action::Purge { completed: Some(_), .. } if record.count > 0 => Some(record.number),
+            _ => None,
+        };
+        let purges: Vec<u64> = self.search_audit_log(purge).await?;
+        Ok((purges.first()).map(|number| format!("action {number} was a purge")))
+    }
+}
+
+fn warn_of_repeats(plan: &mut Plan, handler: &HandlerId) {
+    plan.warnings.extend([
+        format!("{handler} repeats its writes, and publishes its events again"),
+        "The idempotency key stays the same, so a receiver that has seen it may drop the repeated call or message".to_owned(),
+    ]);
+}
