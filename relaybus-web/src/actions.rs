@@ -38,7 +38,10 @@ pub(crate) async fn plan(request: &AuthorizedRequest, action: Action) -> Result<
 
 /// Whether the action reads all stored events, which can take minutes.
 pub(crate) fn scans(action: &Action) -> bool {
-    matches!(action, Action::Backfill { .. } | Action::BackfillAgain { .. } | Action::EraseKey { .. })
+    matches!(
+        action,
+        Action::Backfill { .. } | Action::BackfillAgain { .. } | Action::EraseKey { .. }
+    )
 }
 
 /// Does the same as [`act`], but returns the unfinished record of a scan that takes long. The scan continues.

@@ -6,6 +6,7 @@ use std::{env, io};
 use axum::extract::State;
 use axum::http::StatusCode;
 use axum::routing::get;
+use relaybus::bus::RetentionOptions;
 use relaybus::{BoxError, RelayBus, clock::parse_duration};
 use shop::Store;
 use shop::handlers::fulfilment;
@@ -50,6 +51,8 @@ async fn main() -> Result<(), BoxError> {
         .version(version)
         .observer(metrics.observer())
         .backlog_interval("30s")
+        // The table `customers` can be rebuilt only from its whole history.
+        .retention(RetentionOptions::default().keep_completed())
         .module::<fulfilment>()
         .provide(partners);
     let bus = match setting("HANDLER_TIMEOUT", "30s").as_str() {
@@ -60,6 +63,7 @@ async fn main() -> Result<(), BoxError> {
 
     let remind_after = parse_duration(&setting("REMIND_AFTER", "3d"))?;
     let cancel_after = parse_duration(&setting("CANCEL_AFTER", "7d"))?;
+    let balance_timeout = Duration::from_secs(2);
     let app = orders::routes()
         // The timeout keeps a stalled client from blocking the shutdown.
         .layer(TimeoutLayer::with_status_code(StatusCode::REQUEST_TIMEOUT, Duration::from_secs(10)))
@@ -67,7 +71,7 @@ async fn main() -> Result<(), BoxError> {
         .route("/live", get(live))
         .route("/ready", get(ready))
         .route("/metrics", get(move || async move { metrics.render() }))
-        .with_state(Shop { bus: bus.clone(), remind_after, cancel_after });
+        .with_state(Shop { bus: bus.clone(), remind_after, cancel_after, balance_timeout });
     let listener = TcpListener::bind(setting("ADDRESS", "127.0.0.1:3000")).await?;
     tracing::info!("listening on http://{}", listener.local_addr()?);
 

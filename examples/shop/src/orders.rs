@@ -7,7 +7,8 @@ use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
 use axum::routing::{get, post, put};
 use axum::{Json, Router};
-use relaybus::RelayBus;
+use relaybus::publish::PublishReceipt;
+use relaybus::{DeliveryOutcome, RelayBus};
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
@@ -20,6 +21,8 @@ pub struct Shop {
     pub bus: RelayBus<Store>,
     pub remind_after: Duration,
     pub cancel_after: Duration,
+    /// How long a new order waits for the customer's new balance.
+    pub balance_timeout: Duration,
 }
 
 pub fn routes() -> Router<Shop> {
@@ -36,27 +39,47 @@ pub(crate) struct NewOrder {
     pub(crate) total: i64,
 }
 
+#[derive(Serialize)]
+pub(crate) struct Placed {
+    /// The customer's balance including this order. It is missing if the handler is late, or if the request was a retry.
+    pub(crate) balance: Option<Customer>,
+}
+
 /// Places an order. The client chooses the id, so it can safely retry a request that got no response.
 pub(crate) async fn place(
     State(shop): State<Shop>,
     Path(id): Path<Uuid>,
     Json(order): Json<NewOrder>,
-) -> Result<StatusCode> {
+) -> Result<(StatusCode, Json<Placed>)> {
     let NewOrder { email, total } = order;
-    shop.bus
-        .transaction(async |tx| -> Result<StatusCode> {
+    let placed: Option<PublishReceipt> = shop.bus
+        .transaction(async |tx| -> Result<Option<PublishReceipt>> {
             let insert = "INSERT INTO orders (id, email, total) VALUES ($1, $2, $3) ON CONFLICT (id) DO NOTHING";
             let insert = sqlx::query(insert).bind(id).bind(&email).bind(total);
             if insert.execute(tx.connection()).await?.rows_affected() == 0 {
-                return Ok(StatusCode::OK);
+                return Ok(None);
             }
-            shop.bus.publish(tx, OrderPlaced { order_id: id, email, total }).await?;
+            let placed = OrderPlaced { order_id: id, email: email.clone(), total };
+            let receipt = shop.bus.publish(tx, placed).await?;
             shop.bus.publish(tx, PaymentDue { order_id: id }).delay(shop.remind_after).await?;
             let overdue = shop.bus.publish(tx, PaymentOverdue { order_id: id });
             overdue.delay(shop.cancel_after).timer(overdue_timer(id)).await?;
-            Ok(StatusCode::CREATED)
+            Ok(Some(receipt))
         })
-        .await
+        .await?;
+    let Some(receipt) = placed else {
+        return Ok((StatusCode::OK, Json(Placed { balance: None })));
+    };
+    // The order has committed, so its handler can run, here or in another process.
+    let balance = match shop
+        .bus
+        .wait_for(&receipt, "customers.sum", shop.balance_timeout)
+        .await?
+    {
+        DeliveryOutcome::Done => Some(customer(State(shop), Path(email)).await?.0),
+        _ => None,
+    };
+    Ok((StatusCode::CREATED, Json(Placed { balance })))
 }
 
 pub(crate) async fn pay(State(shop): State<Shop>, Path(id): Path<Uuid>) -> Result<StatusCode> {

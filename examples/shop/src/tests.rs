@@ -61,6 +61,26 @@ async fn a_customer_owes_the_total_of_their_unpaid_orders() {
 }
 
 #[tokio::test]
+async fn an_order_is_answered_with_the_new_balance() {
+    let mut test = Test::new(None).await;
+    test.place(1).await;
+    test.shop.bus.drain().await.unwrap();
+    test.shop.balance_timeout = DAY;
+    let (email, total) = (ANN.to_owned(), 500);
+    let request = place(
+        test.shop(),
+        Path(Uuid::from_u128(2)),
+        Json(NewOrder { email, total }),
+    );
+    let request = tokio::spawn(request);
+    while !request.is_finished() {
+        test.shop.bus.drain().await.unwrap();
+    }
+    let (_, Json(placed)) = request.await.unwrap().unwrap();
+    assert_eq!(placed.balance.unwrap().owed, 1500);
+}
+
+#[tokio::test]
 async fn a_failed_email_is_retried_unless_the_provider_rejected_it() {
     for (first_status, mails, dead) in [
         (StatusCode::SERVICE_UNAVAILABLE, 1, 0),
@@ -225,6 +245,8 @@ impl Test {
                 bus,
                 remind_after: 3 * DAY,
                 cancel_after: 7 * DAY,
+                // No handler runs until the test calls `drain`.
+                balance_timeout: Duration::ZERO,
             },
             clock,
             sent,
@@ -244,7 +266,7 @@ impl Test {
             total: 1000,
         };
         assert_eq!(
-            place(self.shop(), Path(id), Json(order)).await.unwrap(),
+            place(self.shop(), Path(id), Json(order)).await.unwrap().0,
             StatusCode::CREATED
         );
         id

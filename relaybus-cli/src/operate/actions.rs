@@ -8,7 +8,8 @@ use relaybus::admin::{Action, ActionRecord, Actor, Admin, Count, PauseTarget};
 use relaybus::clock::{Clock, SystemClock};
 
 use super::arguments::{
-    ActionCommand, ActionsCommand, Backfill, Begun, Consent, DeadAction, Erase, Target, TimersCommand,
+    ActionCommand, ActionsCommand, Backfill, Begun, Consent, DeadAction, Erase, Target,
+    TimersCommand,
 };
 use super::output::Output;
 use super::progress::with_progress;
@@ -76,7 +77,9 @@ pub(super) async fn run(
             };
             (action, deed.consent, deed.reason)
         }
-        ActionCommand::Backfill(deed) => (backfill(admin, deed.on).await?, deed.consent, deed.reason),
+        ActionCommand::Backfill(deed) => {
+            (backfill(admin, deed.on).await?, deed.consent, deed.reason)
+        }
         ActionCommand::EndSession(deed) => {
             let session = deed.on.session;
             (Action::EndSession { session }, deed.consent, deed.reason)

@@ -23,7 +23,10 @@ pub(super) async fn with_progress(
     number: Option<u64>,
     work: impl Future<Output = Result<ActionRecord>>,
 ) -> Result<ActionRecord> {
-    if !matches!(action, Action::Backfill { .. } | Action::BackfillAgain { .. } | Action::EraseKey { .. }) {
+    if !matches!(
+        action,
+        Action::Backfill { .. } | Action::BackfillAgain { .. } | Action::EraseKey { .. }
+    ) {
         return work.await;
     }
     tokio::select! {

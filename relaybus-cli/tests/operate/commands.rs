@@ -363,6 +363,13 @@ fn an_admin_action_round_trips_through_its_printed_shell_command() {
             handler: handler.clone(),
             since: Some(until),
         },
+        Action::DeliverAgain {
+            delivery: delivery(),
+        },
+        Action::BackfillAgain {
+            handler: handler.clone(),
+            since: Some(until),
+        },
         Action::EndSession {
             session: "a b".into(),
         },

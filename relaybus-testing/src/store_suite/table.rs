@@ -274,6 +274,7 @@ macro_rules! store_cases {
                 what_runs_now_keeps_its_attempts_and_its_place
                 a_change_that_races_with_a_join_strands_nothing
                 a_removal_is_recorded_with_its_event
+                only_a_handled_delivery_runs_again
                 giving_up_frees_the_key
                 a_mark_lasts_until_the_next_death
                 what_a_worker_did_meanwhile_stands

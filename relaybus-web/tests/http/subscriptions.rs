@@ -198,3 +198,25 @@ async fn the_dashboard_flags_missed_events_and_shows_the_progress_of_their_backf
         "{done}"
     );
 }
+
+#[tokio::test]
+async fn only_a_finished_delivery_can_be_delivered_again() {
+    let bus: RelayBus<MemoryStore> = worker(&MemoryStore::new(), "hook");
+    bus.publish_detached(Shipped {}).id("e").await.unwrap();
+    let (router, path) = (&dashboard(bus.admin()).router(), "/delivery?id=hook%23e");
+    assert!(!page(router, path).await.contains("Deliver again…"));
+    assert_eq!(bus.drain().await.unwrap(), 1);
+    assert!(
+        !ask(router, path, &[LOOK], "")
+            .await
+            .1
+            .contains("Deliver again…")
+    );
+    let html: String = page(router, path).await;
+    let (before, _) = html.split_once(r#"">Deliver again…"#).unwrap();
+    let (_, link) = before.rsplit_once(r#"href="/ops"#).unwrap();
+    let plan: String = page(router, &link.replace("&amp;", "&")).await;
+    assert!(plan.contains("repeats its writes") && plan.contains("relaybus deliver --again"));
+    confirm(router, &plan).await;
+    assert_eq!(bus.drain().await.unwrap(), 1);
+}

@@ -380,7 +380,9 @@ impl Action {
             Self::GiveUp { delivery, release } => {
                 command.argument(delivery).flag("release", *release)
             }
-            Self::RunNow { delivery } | Self::Deliver { delivery } | Self::DeliverAgain { delivery } => command.argument(delivery),
+            Self::RunNow { delivery }
+            | Self::Deliver { delivery }
+            | Self::DeliverAgain { delivery } => command.argument(delivery),
             Self::Pause(target) | Self::Resume(target) => command
                 .argument(&target.handler)
                 .option("key", target.key.as_ref()),
@@ -398,7 +400,9 @@ impl Action {
                 .argument(handler)
                 .option("type", event_type.as_ref())
                 .flag("discard", *discard),
-            Self::Backfill { handler, since } | Self::BackfillAgain { handler, since } => command.argument(handler).option("since", *since),
+            Self::Backfill { handler, since } | Self::BackfillAgain { handler, since } => {
+                command.argument(handler).option("since", *since)
+            }
             Self::SkipBackfill { handler } => Command::new("backfill")
                 .argument(handler)
                 .flag("none", true),
@@ -406,8 +410,7 @@ impl Action {
                 key,
                 types,
                 discard,
-            } => {
-command.erasure(key, types, *discard) }
+            } => command.erasure(key, types, *discard),
             Self::CancelTimer { name } if name.starts_with('-') => {
                 Command::new("timers cancel --").argument(name)
             }

@@ -24,7 +24,10 @@ impl Admin {
         let found = self.explain(id).await?;
         plan.summary = format!("The delivery {id}");
         if found.why != Why::Done {
-            plan.has_nothing_to_do(format!("Only a handled delivery can run again. {}", found.sentence));
+            plan.has_nothing_to_do(format!(
+                "Only a handled delivery can run again. {}",
+                found.sentence
+            ));
         } else if found.event.is_some_and(|event| event.is_erased) {
             plan.has_nothing_to_do("The event's payload has been erased, so it cannot run again");
         } else {
@@ -44,9 +47,16 @@ impl Admin {
     ) -> Result {
         self.plan_backfill(plan, handler, since).await?;
         plan.summary += " or has handled";
-        plan.notes.push("erased events are skipped, and so are unfinished, dead and discarded deliveries".into());
+        plan.notes.push(
+            "erased events are skipped, and so are unfinished, dead and discarded deliveries"
+                .into(),
+        );
         warn_of_repeats(plan, handler);
-        if Records::read(self.store.state()).await?.shortest_in_use().erases() {
+        if Records::read(self.store.state())
+            .await?
+            .shortest_in_use()
+            .erases()
+        {
             plan.warnings.push("Retention erases the payloads of finished events, so do not empty a read model: it cannot be rebuilt".into());
         }
         if since.is_none() {
@@ -70,10 +80,14 @@ impl Admin {
     async fn possible_purge(&self) -> Result<Option<String>> {
         let records: Records = Records::read(self.store.state()).await?;
         if !records.all.iter().any(|one| one.is_from_start) {
-            return Ok(Some("the store has no record of `keep_completed()` from its first start".to_owned()));
+            return Ok(Some(
+                "the store has no record of `keep_completed()` from its first start".to_owned(),
+            ));
         }
         let purge = |record: Record| match Progress::of(&record).ok()?.action {
-            Action::Purge { completed: Some(_), .. } if record.count > 0 => Some(record.number),
+            Action::Purge {
+                completed: Some(_), ..
+            } if record.count > 0 => Some(record.number),
             _ => None,
         };
         let purges: Vec<u64> = self.search_audit_log(purge).await?;

@@ -147,7 +147,9 @@ impl Admin {
             | Action::Deliver { delivery } => {
                 self.plan_one(&mut plan, delivery).await?;
             }
-            Action::DeliverAgain { delivery } => self.plan_deliver_again(&mut plan, delivery).await?,
+            Action::DeliverAgain { delivery } => {
+                self.plan_deliver_again(&mut plan, delivery).await?
+            }
             Action::Pause(target) | Action::Resume(target) => {
                 self.plan_pause(&mut plan, target).await?
             }

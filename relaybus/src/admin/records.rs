@@ -293,7 +293,9 @@ impl Progress {
             Action::Purge { .. } => format!("{count} purged"),
             Action::SkipBackfill { .. } => "Nothing changed".to_owned(),
             Action::RunNow { .. } => "The delivery is due now".to_owned(),
-            Action::Deliver { .. } | Action::DeliverAgain { .. } => "The delivery was created".to_owned(),
+            Action::Deliver { .. } | Action::DeliverAgain { .. } => {
+                "The delivery was created".to_owned()
+            }
             Action::GiveUp { .. } => "The delivery is now a dead letter".to_owned(),
             Action::Pause(_) => "Paused".to_owned(),
             Action::Resume(_) => "Resumed".to_owned(),
@@ -308,7 +310,10 @@ impl Progress {
                 counted(Count::Exact(self.skipped), "erased event", "erased events");
             done += &format!(", {erased} skipped");
         }
-        if let (Action::Backfill { since, .. } | Action::BackfillAgain { since, .. }, Some(oldest_at)) = (&self.action, self.oldest_at)
+        if let (
+            Action::Backfill { since, .. } | Action::BackfillAgain { since, .. },
+            Some(oldest_at),
+        ) = (&self.action, self.oldest_at)
             && record.is_finished
             && since.is_none_or(|since| since < oldest_at)
         {
@@ -337,7 +342,9 @@ impl Progress {
                 Action::HandOver { .. } => {
                     ". Some deliveries of an ordering key may now belong to the old handler and others to the new handler"
                 }
-                Action::Backfill { .. } | Action::BackfillAgain { .. } => ". The handler stays paused until you resume it",
+                Action::Backfill { .. } | Action::BackfillAgain { .. } => {
+                    ". The handler stays paused until you resume it"
+                }
                 _ => "",
             };
             return format!("{done}; the rest was skipped because {why}{split}");
@@ -373,7 +380,10 @@ impl Admin {
     }
 
     /// Reads the whole audit log, and returns what `pick` finds in it, newest first.
-    pub(crate) async fn search_audit_log<T>(&self, pick: fn(Record) -> Option<T>) -> Result<Vec<T>> {
+    pub(crate) async fn search_audit_log<T>(
+        &self,
+        pick: fn(Record) -> Option<T>,
+    ) -> Result<Vec<T>> {
         let (mut found, mut before): (Vec<T>, Option<u64>) = (Vec::new(), None);
         loop {
             let records = self.store().records(before, MAX_PAGE).await?;

@@ -63,8 +63,11 @@ fn boxed<'a>(
 async fn require_taker(engine: &Engine, receipt: &PublishReceipt, handler: &HandlerId) -> Result {
     let (own, event_type) = (&engine.handlers, &receipt.event_type);
     let takes = |known: &Known| {
-        (known.subscriptions.iter()).any(|one| one.handler == *handler && one.event_type == *event_type)
-            || known.subscribers_of(receipt.formerly).any(|id| id == handler)
+        (known.subscriptions.iter())
+            .any(|one| one.handler == *handler && one.event_type == *event_type)
+            || known
+                .subscribers_of(receipt.formerly)
+                .any(|id| id == handler)
     };
     if own.of(event_type).contains(handler) || takes(&engine.subscribers.known()) {
         return Ok(());

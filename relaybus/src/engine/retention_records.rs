@@ -79,13 +79,19 @@ impl Engine {
                         (self.options.source.to_string(), self.asked_now().await?);
                     let is_forever: bool = setting == Setting::Completed(Duration::MAX);
                     let record = Record {
-                        is_from_start: is_forever && is_first && self.is_unused().await.unwrap_or(false),
+                        is_from_start: is_forever
+                            && is_first
+                            && self.is_unused().await.unwrap_or(false),
                         setting,
                         service,
                         renewed_at,
                     };
                     let (store, name) = (self.store.state(), setting.name());
-                    let existing = if is_forever { Existing::Keep } else { Existing::Replace };
+                    let existing = if is_forever {
+                        Existing::Keep
+                    } else {
+                        Existing::Replace
+                    };
                     store
                         .save(StateKind::Retention, &name, &record, existing)
                         .await?;
@@ -104,8 +110,15 @@ impl Engine {
     /// Whether the store has no trace of a release before 0.12.0, which recorded neither starts nor purges.
     async fn is_unused(&self) -> Result<bool> {
         let store = self.store.admin();
-        Ok(store.events(EventSearch::Newest(None), 2).await?.items.is_empty()
+        Ok(store
+            .events(EventSearch::Newest(None), 2)
+            .await?
+            .items
+            .is_empty()
             && store.report_time(ReportKind::Worker, 0).await?.is_none()
-            && store.report_time(ReportKind::EndedWorker, 0).await?.is_none())
+            && store
+                .report_time(ReportKind::EndedWorker, 0)
+                .await?
+                .is_none())
     }
 }

@@ -68,9 +68,10 @@ impl Engine {
             is_valid.await?;
             self.add_waiter(sought, sender);
             let last: Seen = (seen.wait_for(is_final).await.ok()).and_then(|seen| seen.clone());
-            last.unwrap_or(Ok(DeliveryOutcome::Pending)).map_err(|error| {
-                Error::store("could not wait for the delivery", Some(error.into()))
-            })
+            last.unwrap_or(Ok(DeliveryOutcome::Pending))
+                .map_err(|error| {
+                    Error::store("could not wait for the delivery", Some(error.into()))
+                })
         };
         let expired = async {
             self.clock.sleep(timeout).await;
@@ -163,7 +164,11 @@ async fn check(engine: &Engine, sought: &[Sought], senders: &[watch::Sender<Seen
                 send(sender, Ok(facts.outcome()));
             }
         }
-        Err(error @ Error::Store { retryable: true, .. }) => {
+        Err(
+            error @ Error::Store {
+                retryable: true, ..
+            },
+        ) => {
             tracing::debug!(error = %Escaped(&error), "could not check the awaited deliveries: the next poll tries again");
         }
         Err(error) => {

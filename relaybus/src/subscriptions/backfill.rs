@@ -36,8 +36,8 @@ use crate::handler_id::HandlerId;
 use crate::reports::INTERVAL;
 use crate::store::operate::bodies::each_event;
 use crate::store::operate::{Change, Count, EventSearch, Pause, PauseTarget, Record};
-use crate::store::subscriptions::{EventSummary, Scan, Subscription};
 use crate::store::stable_hash;
+use crate::store::subscriptions::{EventSummary, Scan, Subscription};
 
 /// The longest wait for workers to notice the pause.
 const MAX_PAUSE_WAIT: Duration = Duration::from_secs(30);
@@ -404,7 +404,10 @@ impl Admin {
         let mut changes = vec![(Change::Deliver(handler.clone(), ids), progress.updated_at)];
         if !had.is_empty() {
             let had: Vec<EventId> = had.into_iter().map(|event| event.id).collect();
-            changes.push((Change::DeliverAgain(handler.clone(), had), progress.updated_at));
+            changes.push((
+                Change::DeliverAgain(handler.clone(), had),
+                progress.updated_at,
+            ));
         }
         Ok(NextChange::Each(changes))
     }
@@ -443,7 +446,9 @@ impl Admin {
 fn as_backfill(record: Record) -> Option<Found> {
     let progress: Progress = Progress::of(&record).ok()?;
     match progress.action.clone() {
-        Action::Backfill { handler, .. } | Action::BackfillAgain { handler, .. } => Some((record, progress, handler)),
+        Action::Backfill { handler, .. } | Action::BackfillAgain { handler, .. } => {
+            Some((record, progress, handler))
+        }
         _ => None,
     }
 }

@@ -38,7 +38,7 @@ use customers::{
     announcements, dead_letters, erasing_handlers, erasure, erasure_stress, erasure_work, give_up,
     key_rate,
 };
-use subscriptions::{joins, owed, questions, races, receivers};
+use subscriptions::{again, joins, owed, questions, races, receivers, waiting};
 
 /// One test for each scenario on the store that `TestDatabase::$store` creates.
 macro_rules! tests {
@@ -95,6 +95,23 @@ macro_rules! on {
             receivers::a_routes_backfill_skips_received_events
             joins::three_first_handlers_get_overdue_events_in_the_order_of_their_due_times
             joins::a_backfill_keeps_the_delayed_events_that_another_handler_moves
+            again::a_repeated_delivery_keeps_its_idempotency_key_and_waits_for_its_key
+            again::a_batch_handlers_read_model_is_rebuilt_under_traffic
+            again::a_rebuild_skips_dead_discarded_and_erased_events_and_keeps_a_key_parked
+            again::a_route_sends_its_events_again
+            again::the_death_of_a_repeated_delivery_is_announced_too
+            again::a_rebuild_is_rejected_after_an_operators_purge
+            again::a_rebuild_is_rejected_if_events_were_not_kept_from_the_start
+            again::a_rebuild_is_rejected_if_the_store_is_older_than_its_records
+            again::a_rebuild_is_rejected_once_the_record_was_cleared_or_rewritten
+            again::a_rebuild_that_is_interrupted_and_killed_repeats_each_event_once
+            waiting::done_means_that_the_writes_are_visible_in_any_process
+            waiting::only_a_handled_delivery_is_done
+            waiting::an_uncommitted_rolled_back_or_purged_event_is_not_done
+            waiting::a_handler_must_take_the_event_and_is_not_done_while_it_catches_up
+            waiting::a_thousand_waiters_share_one_query_per_poll
+            waiting::a_bus_queries_only_for_waiters_and_reports_its_own_results_directly
+            waiting::a_wait_outlasts_a_failed_query_and_a_killed_worker
             announcements::a_dead_letter_that_goes_after_it_was_listed_is_not_announced
             announcements::no_action_misses_a_dead_letter_that_is_being_announced
             announcements::a_hand_over_repeats_no_announcement

@@ -41,7 +41,9 @@ impl Operator {
         events: &[EventId],
         now: Timestamp,
     ) -> Result<usize> {
-        let ids = events.iter().map(|event| DeliveryId::new(handler.clone(), event.clone()));
+        let ids = events
+            .iter()
+            .map(|event| DeliveryId::new(handler.clone(), event.clone()));
         let ids: Vec<DeliveryId> = ids.collect();
         let found: Found = (self.documents_of(commands, &Vec::from_iter(&ids), Some("hd"))).await?;
         let (mut handled, mut records, mut embedded) = (Vec::new(), Vec::new(), Vec::new());
@@ -52,7 +54,9 @@ impl Operator {
                 for row in rows {
                     match row.is_separate() {
                         true => records.push(row.id.clone()),
-                        false if row.handler.as_ref() == Some(handler) => embedded.push(row.id.clone()),
+                        false if row.handler.as_ref() == Some(handler) => {
+                            embedded.push(row.id.clone())
+                        }
                         false => {}
                     }
                 }
@@ -73,10 +77,18 @@ impl Operator {
         ids: &[&DeliveryId],
         also: Option<&str>,
     ) -> Result<Found> {
-        let both = |id: &&DeliveryId| [event_id(id.event_id()), separate_id(id.event_id(), id.handler())];
+        let both = |id: &&DeliveryId| {
+            [
+                event_id(id.event_id()),
+                separate_id(id.event_id(), id.handler()),
+            ]
+        };
         let fields = ["hs", "rm", "ho", "h", "l", "x"].into_iter().chain(also);
         let fields = fields.map(|name| (name.to_owned(), 1.into())).collect();
-        let (outbox, ids) = (self.db.connections.outbox().name(), ids.iter().flat_map(both));
+        let (outbox, ids) = (
+            self.db.connections.outbox().name(),
+            ids.iter().flat_map(both),
+        );
         let mut found = Found::new();
         for row in rows(commands.by_ids(outbox, ids.collect(), fields).await?)? {
             if let Some(event) = row.event_id.clone() {
@@ -88,7 +100,10 @@ impl Operator {
 }
 
 fn facts(found: &Found, id: &DeliveryId) -> DeliveryFacts {
-    let (rows, handler) = (|| found.get(id.event_id()).into_iter().flatten(), id.handler());
+    let (rows, handler) = (
+        || found.get(id.event_id()).into_iter().flatten(),
+        id.handler(),
+    );
     let present = rows().find(|row| row.is_unfinished() && row.handler.as_ref() == Some(handler));
     DeliveryFacts {
         is_dead: present.map(|row| row.died_at.is_some()),

@@ -51,9 +51,9 @@ use relaybus::clock::Timestamp;
 use relaybus::event::{EventId, OrderingKey};
 use relaybus::registry::HandlerId;
 use relaybus::store::operate::{
-    AdminStore, Answer, Chain, Count, Counting, DatabaseProblem, DeadGroup, DeadRange, Delivery, DeliveryFacts, Sought,
-    EventSearch, Existing, Listing, Located, Page, Pause, Queue, Record, Report, ReportKind,
-    Session, Step, StoredEvent,
+    AdminStore, Answer, Chain, Count, Counting, DatabaseProblem, DeadGroup, DeadRange, Delivery,
+    DeliveryFacts, EventSearch, Existing, Listing, Located, Page, Pause, Queue, Record, Report,
+    ReportKind, Session, Sought, Step, StoredEvent,
 };
 use relaybus::store::{DeliveryId, DeliveryPage, DeliveryQuery, EventPage, EventQuery, RateLimit};
 use tokio::sync::Semaphore;

@@ -23,8 +23,15 @@ use crate::postgres::encoding::args::{Binds, decode_id, encode_id, key_hash};
 use crate::postgres::encoding::decode::key;
 use crate::postgres::sql::Sql;
 
-pub(super) async fn delivery_facts(store: &Operator, sought: &[Sought]) -> Result<Vec<DeliveryFacts>> {
-    let query = AdminQuery::new("look up deliveries", &store.db.sql.delivery_facts, binds(sought));
+pub(super) async fn delivery_facts(
+    store: &Operator,
+    sought: &[Sought],
+) -> Result<Vec<DeliveryFacts>> {
+    let query = AdminQuery::new(
+        "look up deliveries",
+        &store.db.sql.delivery_facts,
+        binds(sought),
+    );
     query.fetch(&store.db.connections, facts).await
 }
 
@@ -42,7 +49,10 @@ pub(super) async fn deliver_again(
         if row.try_get::<Option<&str>, _>("headers")? != Some(ERASED_HEADERS)
             && let Some(id) = decode_id(row.try_get("id")?)
         {
-            sought.push((DeliveryId::new(handler.clone(), EventId::stored(id)), key(&row)?));
+            sought.push((
+                DeliveryId::new(handler.clone(), EventId::stored(id)),
+                key(&row)?,
+            ));
         }
     }
     let found: Vec<PgRow> = connection.rows(&sql.delivery_facts, binds(&sought)).await?;
@@ -52,7 +62,9 @@ pub(super) async fn deliver_again(
             handled.push(id.event_id().clone());
         }
     }
-    let forgotten = Binds::default().bind("handler", number).bind("ids", encoded(handled.iter()));
+    let forgotten = Binds::default()
+        .bind("handler", number)
+        .bind("ids", encoded(handled.iter()));
     connection.rows(&sql.forget_handler, forgotten).await?;
     deliver(sql, connection, &handled, number, now).await
 }
@@ -62,7 +74,10 @@ fn binds(sought: &[Sought]) -> Binds {
     let keys = Vec::from_iter(sought.iter().map(|(_, key)| Some(key.as_ref()?.as_str())));
     let numbers = Vec::from_iter(keys.iter().map(|key| key.map(key_hash)));
     Binds::default()
-        .bind("events", encoded(sought.iter().map(|(id, _)| id.event_id())))
+        .bind(
+            "events",
+            encoded(sought.iter().map(|(id, _)| id.event_id())),
+        )
         .bind("handlers", handlers)
         .bind("keys", keys)
         .bind("key_numbers", numbers)

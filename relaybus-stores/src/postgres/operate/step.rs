@@ -239,7 +239,9 @@ impl<'a> PreparedStep<'a> {
                     connection.rows(&sql.give_up, binds).await?.len()
                 }
                 Change::Deliver(to, ids) => deliver(sql, connection, ids, number(to), now).await?,
-                Change::DeliverAgain(to, ids) => deliver_again(sql, connection, ids, (to, number(to)), now).await?,
+                Change::DeliverAgain(to, ids) => {
+                    deliver_again(sql, connection, ids, (to, number(to)), now).await?
+                }
                 Change::Pause(pause) => {
                     connection.rows(&sql.pause, pause_binds(pause)).await?.len()
                 }

@@ -6,7 +6,9 @@
 //! changes the due time of a delivery without a key must therefore raise its `claims` or set `moved`.
 
 use relaybus::store::DeliveryId;
-use relaybus::store::operate::{COUNTED, Chain, Count, Delivery, DeliveryFacts, Sought, Located, largest_body};
+use relaybus::store::operate::{
+    COUNTED, Chain, Count, Delivery, DeliveryFacts, Located, Sought, largest_body,
+};
 use relaybus::{Result, event::EventId};
 use sqlx::Row;
 use sqlx::sqlite::SqliteRow;

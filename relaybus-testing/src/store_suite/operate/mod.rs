@@ -2,6 +2,7 @@
 //!
 //! These tests do not measure the cost of queries, so cover that in the store's own tests.
 
+mod again;
 mod announcements;
 mod changes;
 mod desk;
@@ -16,6 +17,7 @@ mod queues;
 mod records;
 mod retries;
 
+pub use again::*;
 pub use announcements::*;
 pub use changes::*;
 pub use erase::*;

@@ -28,7 +28,7 @@ faults! {
     HasNoOrder KeepsEverythingInOrder HasNoRuns ReversesRuns EndsRunsEarly ForgetsTheRest CountsClaimsAsAttempts ChargesTheRest
     NeverTakesOver TakesOverUncharged TakesOverTheLiving IgnoresRenewals ShortensLeases RefusesExpiredSessions
     RevivesLostSessions MeasuresLeasesByTheWallClock WaitsForTheClock ChargesAtClose HandsNothingBack ForgetsAttempts
-    RunsPoisonAtOnce WakesTwice ReleasesParkedKeys AlwaysParks HidesParkedKeys
+    RunsPoisonAtOnce WakesTwice ReleasesParkedKeys AlwaysParks HidesParkedKeys TakesRemovedForDone
     IgnoresTokens SaysApplied ForgetsCompletions RetriesAtOnce ForgetsFailures ChargesReleases DeletesTheBuried
     AlwaysChargesBurials ChargesPostponements
     ForgetsTheHandled RequeuesAnything SkipsBetweenPages ListsBackwards HidesUnknownHandlers CountsTheHeldAsPending PurgesWithoutEnd

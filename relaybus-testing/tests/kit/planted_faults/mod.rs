@@ -280,6 +280,8 @@ planted_faults! {
         ReleasesParkedKeys => operate::a_parked_key_waits_until_its_dead_letter_is_requeued;
     catches_a_store_that_always_parks:
         AlwaysParks => operate::a_dead_letter_that_may_not_park_releases_its_key;
+    catches_a_store_that_takes_a_removed_delivery_for_done:
+        TakesRemovedForDone => operate::only_a_handled_delivery_runs_again;
     catches_a_store_that_hides_parked_keys:
         HidesParkedKeys => operate::a_parked_dead_letter_is_counted_as_dead_and_never_purged;
     catches_a_store_that_ignores_the_hand_over_limit:

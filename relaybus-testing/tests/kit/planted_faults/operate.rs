@@ -4,9 +4,9 @@ use std::ops::Range;
 use std::time::Duration;
 
 use relaybus::store::operate::{
-    AdminStore, Answer, Chain, Change, Count, Counting, DeadGroup, DeadRange, Delivery, DeliveryFacts, Sought,
-    EventSearch, Existing, Listing, Located, Page, Pause, Queue, Record, Report, ReportKind,
-    Session, Step, StoredEvent,
+    AdminStore, Answer, Chain, Change, Count, Counting, DeadGroup, DeadRange, Delivery,
+    DeliveryFacts, EventSearch, Existing, Listing, Located, Page, Pause, Queue, Record, Report,
+    ReportKind, Session, Sought, Step, StoredEvent,
 };
 use relaybus::store::{
     DeliveryId, DeliveryPage, DeliveryQuery, EventPage, EventQuery, EventStore, HandlerBacklog,

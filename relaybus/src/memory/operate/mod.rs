@@ -18,9 +18,9 @@ use crate::error::Result;
 use crate::event::{EventId, OrderingKey};
 use crate::handler_id::HandlerId;
 use crate::store::operate::{
-    AdminStore, Answer, Chain, Count, Counting, DeadGroup, DeadRange, Delivery, DeliveryFacts, Sought, EventSearch,
-    Existing, Listing, Located, Page, Pause, Queue, Record, Report, ReportKind, Session, Step,
-    StoredEvent,
+    AdminStore, Answer, Chain, Count, Counting, DeadGroup, DeadRange, Delivery, DeliveryFacts,
+    EventSearch, Existing, Listing, Located, Page, Pause, Queue, Record, Report, ReportKind,
+    Session, Sought, Step, StoredEvent,
 };
 use crate::store::{DeliveryPage, DeliveryQuery, EventPage, EventQuery};
 use crate::store::{StateKind, StateStore};

@@ -6,8 +6,10 @@ use crate::handler_id::HandlerId;
 use crate::memory::MemoryParts;
 use crate::memory::admin::public_status;
 use crate::memory::state::{Place, State, Status};
+use crate::store::operate::{
+    Answer, Change, Delivery, DeliveryOutcome, ErrorId, Pause, PauseTarget, Record, Step,
+};
 use crate::store::{DeliveryId, DeliveryStatus, is_erased};
-use crate::store::operate::{Answer, Change, Delivery, DeliveryOutcome, ErrorId, Pause, PauseTarget, Record, Step};
 
 /// Whether a change found its row.
 type Hit = Option<()>;

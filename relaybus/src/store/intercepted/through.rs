@@ -12,9 +12,9 @@ use crate::clock::Timestamp;
 use crate::event::{EventId, OrderingKey};
 use crate::handler_id::HandlerId;
 use crate::store::operate::{
-    AdminStore, Answer, Chain, Count, Counting, DatabaseProblem, DeadGroup, DeadRange, Delivery, DeliveryFacts, Sought,
-    EventSearch, Existing, Listing, Located, Page, Pause, Queue, Record, Report, ReportKind,
-    Session, Step, StoredEvent, Waiters,
+    AdminStore, Answer, Chain, Count, Counting, DatabaseProblem, DeadGroup, DeadRange, Delivery,
+    DeliveryFacts, EventSearch, Existing, Listing, Located, Page, Pause, Queue, Record, Report,
+    ReportKind, Session, Sought, Step, StoredEvent, Waiters,
 };
 use crate::store::subscriptions::{Decide, EventSummary, Scan, Subscription, SubscriptionStore};
 use crate::store::timers::{StoredTimer, TimerQuery};

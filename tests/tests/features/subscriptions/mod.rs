@@ -1,5 +1,6 @@
 //! Durable subscriptions with several buses in one process, each with its own connections and caches.
 
+pub(crate) mod again;
 pub(crate) mod joins;
 mod kit;
 pub(crate) mod owed;
@@ -7,6 +8,7 @@ pub(crate) mod questions;
 pub(crate) mod races;
 pub(crate) mod receivers;
 mod stress;
+pub(crate) mod waiting;
 
 use kit::{Bus, Handled, act, backfill, built, finish, id, run, started};
 use relaybus::admin::Action;
