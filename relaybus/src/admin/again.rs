@@ -7,27 +7,19 @@
 //! | Retention, also of release 0.12.0 | It obeys the record `completed=forever`, which says whether it was written before the store's first event. A record that is cleared, or renewed by 0.12.0, loses that fact. |
 //! | An operator's, of any release | Each of its transactions adds its deletions to its audit log entry, which is never deleted. |
 
-use super::action::Action;
-use super::handle::Admin;
-use super::plan::Plan;
-use super::records::Progress;
-use super::why::Why;
+use super::{Action, Admin, Plan, Why, records::Progress};
 use crate::clock::Timestamp;
 use crate::engine::Records;
 use crate::error::{Error, Result};
 use crate::handler_id::HandlerId;
-use crate::store::DeliveryId;
-use crate::store::operate::Record;
+use crate::store::{DeliveryId, operate::Record};
 
 impl Admin {
     pub(super) async fn plan_deliver_again(&self, plan: &mut Plan, id: &DeliveryId) -> Result {
         let found = self.explain(id).await?;
         plan.summary = format!("The delivery {id}");
         if found.why != Why::Done {
-            plan.has_nothing_to_do(format!(
-                "Only a handled delivery can run again. {}",
-                found.sentence
-            ));
+            plan.has_nothing_to_do(found.sentence);
         } else if found.event.is_some_and(|event| event.is_erased) {
             plan.has_nothing_to_do("The event's payload has been erased, so it cannot run again");
         } else {
@@ -47,16 +39,11 @@ impl Admin {
     ) -> Result {
         self.plan_backfill(plan, handler, since).await?;
         plan.summary += " or has handled";
-        plan.notes.push(
-            "erased events are skipped, and so are unfinished, dead and discarded deliveries"
-                .into(),
-        );
+        let skipped = "erased events and unfinished, dead or discarded deliveries are skipped";
+        plan.notes.push(skipped.into());
         warn_of_repeats(plan, handler);
-        if Records::read(self.store.state())
-            .await?
-            .shortest_in_use()
-            .erases()
-        {
+        let records: Records = Records::read(self.store.state()).await?;
+        if records.shortest_in_use().erases() {
             plan.warnings.push("Retention erases the payloads of finished events, so do not empty a read model: it cannot be rebuilt".into());
         }
         if since.is_none() {
@@ -80,14 +67,11 @@ impl Admin {
     async fn possible_purge(&self) -> Result<Option<String>> {
         let records: Records = Records::read(self.store.state()).await?;
         if !records.all.iter().any(|one| one.is_from_start) {
-            return Ok(Some(
-                "the store has no record of `keep_completed()` from its first start".to_owned(),
-            ));
+            let cause = "the store has no record of `keep_completed()` from its first start";
+            return Ok(Some(cause.to_owned()));
         }
         let purge = |record: Record| match Progress::of(&record).ok()?.action {
-            Action::Purge {
-                completed: Some(_), ..
-            } if record.count > 0 => Some(record.number),
+            Action::Purge { completed, .. } if record.count > 0 => completed.map(|_| record.number),
             _ => None,
         };
         let purges: Vec<u64> = self.search_audit_log(purge).await?;

@@ -1,18 +1,21 @@
-//! `RelayBus::wait_for`, and its check that the handler takes the event. `engine::waiters` does the waiting.
+//! `RelayBus::wait_for`: checks that the handler takes the event, and waits for a result from `engine::waiters`.
 
-use std::sync::Arc;
-use std::time::Duration;
+use std::{pin::pin, sync::Arc, time::Duration};
 
-use futures_util::future::BoxFuture;
+use futures_util::future::{BoxFuture, select};
+use tokio::sync::{Notify, mpsc};
 
 use super::RelayBus;
 use crate::duration::IntoDuration;
-use crate::engine::{Engine, Known};
+use crate::engine::{Engine, Known, Origin, Waiters};
 use crate::error::{Error, Result};
 use crate::handler_id::HandlerId;
 use crate::publish::PublishReceipt;
 use crate::store::operate::DeliveryOutcome;
 use crate::store::{DeliveryId, EventStore};
+
+/// How long a call outlasts its timeout if the store has not answered it yet.
+const FIRST_CHECK_TIMEOUT: Duration = Duration::from_secs(1);
 
 impl<S: EventStore> RelayBus<S> {
     /// Waits until the handler or route with the id `handler` has finished the event of `receipt`, or until `timeout` has passed.
@@ -54,36 +57,44 @@ fn boxed<'a>(
     Box::pin(async move {
         let (handler, timeout): (HandlerId, Duration) = (handler?, timeout?);
         crate::task::check_runtime()?;
-        let id = DeliveryId::new(handler.clone(), receipt.id.clone());
-        let is_valid = require_taker(engine, receipt, &handler);
-        (engine.wait_for((id, receipt.key.clone()), is_valid, timeout)).await
+        let (sender, mut results) = mpsc::unbounded_channel();
+        let checked = Notify::new();
+        let ended = async {
+            require_taker(engine, receipt, &handler).await?;
+            let id = DeliveryId::new(handler, receipt.id.clone());
+            Waiters::add(engine, (id, receipt.key.clone()), sender);
+            let mut last = results.recv().await;
+            while let Some(Ok(DeliveryOutcome::Pending)) = last {
+                checked.notify_one();
+                last = results.recv().await;
+            }
+            let last = last.unwrap_or(Ok(DeliveryOutcome::Pending));
+            last.map_err(|error| Error::store("could not check the delivery", Some(error.into())))
+        };
+        let expired = async {
+            engine.clock.sleep(timeout).await;
+            let limit = engine.clock.sleep(FIRST_CHECK_TIMEOUT);
+            select(pin!(checked.notified()), limit).await;
+        };
+        tokio::select! {
+            biased;
+            outcome = ended => outcome,
+            () = expired => Ok(DeliveryOutcome::Pending),
+        }
     })
 }
 
 async fn require_taker(engine: &Engine, receipt: &PublishReceipt, handler: &HandlerId) -> Result {
     let (own, event_type) = (&engine.handlers, &receipt.event_type);
     let takes = |known: &Known| {
-        (known.subscriptions.iter())
-            .any(|one| one.handler == *handler && one.event_type == *event_type)
-            || known
-                .subscribers_of(receipt.formerly)
-                .any(|id| id == handler)
+        let current = known.handlers_of(own, event_type, Origin::Published);
+        let mut former = known.subscribers_of(receipt.formerly);
+        current.contains(handler) || former.any(|id| id == handler)
     };
-    if own.of(event_type).contains(handler) || takes(&engine.subscribers.known()) {
+    if takes(&engine.subscribers.known()) || takes(&*engine.reload_subscriptions().await?) {
         return Ok(());
     }
-    let known: Arc<Known> = engine.reload_subscriptions().await?;
-    if takes(&known) {
-        return Ok(());
-    }
-    let exists: bool = own.by_id.contains_key(handler)
-        || (known.subscriptions.iter()).any(|one| one.handler == *handler);
-    Err(Error::configuration(match exists {
-        true => format!(
-            "cannot wait for `{handler}`, because it does not take events of type `{event_type}`: name a handler of that type"
-        ),
-        false => format!(
-            "cannot wait for `{handler}`, because no such handler is registered or subscribed: check the id with `relaybus subscriptions`, or start its worker first"
-        ),
-    }))
+    Err(Error::configuration(format!(
+        "cannot wait for `{handler}`, because no handler with this id takes events of type `{event_type}`: check the id and its types with `relaybus subscriptions`, or start its worker first"
+    )))
 }

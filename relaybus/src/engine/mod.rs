@@ -53,8 +53,9 @@ pub(crate) use registration::{Given, Surroundings, assemble};
 pub(crate) use retention::{DEFAULTS, Records, Retention};
 pub(crate) use store_answers::StoreAnswers;
 pub(crate) use store_time::StoreTime;
-pub(crate) use subscribers::Known;
+pub(crate) use subscribers::{Known, Origin};
 pub(crate) use timer_body::TimerBody;
+pub(crate) use waiters::Waiters;
 pub(crate) use wake::Wake;
 
 use std::collections::{BTreeMap, HashSet};
@@ -101,7 +102,7 @@ pub(crate) struct Engine {
     pub(crate) tracer: Option<Arc<dyn Tracer>>,
     pub(crate) sealer: Option<Box<dyn Sealer>>,
     pub(crate) finished_events: FinishedEvents,
-    pub(crate) waiters: waiters::Waiters,
+    pub(crate) waiters: Waiters,
     pub(crate) has_recorded_retention: AtomicBool,
     pub(crate) middleware: Option<Middleware>,
     /// Wakes the dispatchers of the running bus.

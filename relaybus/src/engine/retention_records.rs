@@ -87,11 +87,7 @@ impl Engine {
                         renewed_at,
                     };
                     let (store, name) = (self.store.state(), setting.name());
-                    let existing = if is_forever {
-                        Existing::Keep
-                    } else {
-                        Existing::Replace
-                    };
+                    let existing = [Existing::Replace, Existing::Keep][usize::from(is_forever)];
                     store
                         .save(StateKind::Retention, &name, &record, existing)
                         .await?;
@@ -110,15 +106,9 @@ impl Engine {
     /// Whether the store has no trace of a release before 0.12.0, which recorded neither starts nor purges.
     async fn is_unused(&self) -> Result<bool> {
         let store = self.store.admin();
-        Ok(store
-            .events(EventSearch::Newest(None), 2)
-            .await?
-            .items
-            .is_empty()
-            && store.report_time(ReportKind::Worker, 0).await?.is_none()
-            && store
-                .report_time(ReportKind::EndedWorker, 0)
-                .await?
-                .is_none())
+        let events = store.events(EventSearch::Newest(None), 2).await?.items;
+        let running = store.report_time(ReportKind::Worker, 0).await?;
+        let ended = store.report_time(ReportKind::EndedWorker, 0).await?;
+        Ok(events.is_empty() && running.or(ended).is_none())
     }
 }

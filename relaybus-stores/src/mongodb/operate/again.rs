@@ -13,27 +13,22 @@
 
 use std::collections::HashMap;
 
-use mongodb::bson::{Bson, doc};
-use relaybus::store::DeliveryId;
+use mongodb::bson::doc;
 use relaybus::store::operate::{DeliveryFacts, DeliveryOutcome, Sought};
+use relaybus::store::{DeliveryId, ERASED_HEADERS};
 use relaybus::{Result, clock::Timestamp, event::EventId, registry::HandlerId};
 
 use super::Operator;
-use crate::mongodb::connection::commands::{Commands, rows};
+use crate::mongodb::connection::commands::Commands;
 use crate::mongodb::encoding::documents::{Row, event_id, separate_id, without_delivery};
-
-/// The documents of each event.
-type Found = HashMap<EventId, Vec<Row>>;
 
 impl Operator {
     pub(super) async fn read_facts(&self, sought: &[Sought]) -> Result<Vec<DeliveryFacts>> {
-        let ids = Vec::from_iter(sought.iter().map(|(id, _)| id));
-        let mut commands = self.admin_commands().in_snapshot_everywhere();
-        let found: Found = self.documents_of(&mut commands, &ids, None).await?;
-        Ok(ids.iter().map(|id| facts(&found, id)).collect())
+        facts(&mut self.admin_commands().in_snapshot_everywhere(), sought).await
     }
 
-    /// Makes the handled events look as if they never had the handler, and then delivers them to it.
+    /// Makes the handled events look as if they never had the handler, and then delivers them to it. An erased event keeps the
+    /// handler, and loses only its entry in the completion history.
     pub(super) async fn deliver_again(
         &self,
         commands: &mut Commands<'_>,
@@ -41,74 +36,41 @@ impl Operator {
         events: &[EventId],
         now: Timestamp,
     ) -> Result<usize> {
-        let ids = events
-            .iter()
-            .map(|event| DeliveryId::new(handler.clone(), event.clone()));
-        let ids: Vec<DeliveryId> = ids.collect();
-        let found: Found = (self.documents_of(commands, &Vec::from_iter(&ids), Some("hd"))).await?;
-        let (mut handled, mut records, mut embedded) = (Vec::new(), Vec::new(), Vec::new());
-        for (event, rows) in &found {
-            let outcome = facts(&found, &DeliveryId::new(handler.clone(), event.clone())).outcome();
-            if outcome == DeliveryOutcome::Done && !rows.iter().any(Row::is_erased) {
-                handled.push(event.clone());
-                for row in rows {
-                    match row.is_separate() {
-                        true => records.push(row.id.clone()),
-                        false if row.handler.as_ref() == Some(handler) => {
-                            embedded.push(row.id.clone())
-                        }
-                        false => {}
-                    }
-                }
-            }
-        }
-        let among = |ids: Vec<Bson>| doc! { "_id": { "$in": ids } };
+        let sought = |event: &EventId| (DeliveryId::new(handler.clone(), event.clone()), None);
+        let found = facts(commands, &Vec::from_iter(events.iter().map(sought))).await?;
+        let all = events.iter().zip(found);
+        let handled = all.filter(|(_, facts)| facts.outcome() == DeliveryOutcome::Done);
+        let handled = Vec::from_iter(handled.map(|(event, _)| event.clone()));
+        let records = Vec::from_iter(handled.iter().map(|event| separate_id(event, handler)));
+        let records = doc! { "_id": { "$in": records } };
+        commands.delete(vec![records]).await?;
+        let ids = Vec::from_iter(handled.iter().map(event_id));
+        let embedded = doc! { "_id": { "$in": &ids }, "h": handler.as_str() };
+        let intact = doc! { "_id": { "$in": &ids }, "hd": { "$ne": ERASED_HEADERS } };
         let forget = doc! { "$pull": { "hs": handler.as_str() }, "$inc": { "g": 1_i64 } };
-        let all = among(handled.iter().map(event_id).collect());
-        commands.delete(vec![among(records)]).await?;
-        (commands.update(vec![(among(embedded), without_delivery()), (all, forget)])).await?;
+        let changes = vec![(embedded, without_delivery()), (intact, forget)];
+        commands.update(changes).await?;
         self.deliver(commands, handler, &handled, now).await
-    }
-
-    /// Reads the events' documents and the deliveries' separate ones with one command, including the field `also`.
-    async fn documents_of(
-        &self,
-        commands: &mut Commands<'_>,
-        ids: &[&DeliveryId],
-        also: Option<&str>,
-    ) -> Result<Found> {
-        let both = |id: &&DeliveryId| {
-            [
-                event_id(id.event_id()),
-                separate_id(id.event_id(), id.handler()),
-            ]
-        };
-        let fields = ["hs", "rm", "ho", "h", "l", "x"].into_iter().chain(also);
-        let fields = fields.map(|name| (name.to_owned(), 1.into())).collect();
-        let (outbox, ids) = (
-            self.db.connections.outbox().name(),
-            ids.iter().flat_map(both),
-        );
-        let mut found = Found::new();
-        for row in rows(commands.by_ids(outbox, ids.collect(), fields).await?)? {
-            if let Some(event) = row.event_id.clone() {
-                found.entry(event).or_default().push(row);
-            }
-        }
-        Ok(found)
     }
 }
 
-fn facts(found: &Found, id: &DeliveryId) -> DeliveryFacts {
-    let (rows, handler) = (
-        || found.get(id.event_id()).into_iter().flatten(),
-        id.handler(),
-    );
-    let present = rows().find(|row| row.is_unfinished() && row.handler.as_ref() == Some(handler));
-    DeliveryFacts {
-        is_dead: present.map(|row| row.died_at.is_some()),
-        is_listed: rows().any(|row| row.handlers.contains(handler)),
-        is_removed: rows().any(|row| row.removed.contains(handler)),
-        is_handed_over: rows().any(|row| row.handed_over.contains(handler)),
+/// Reads the events' documents and the deliveries' separate ones with one command.
+async fn facts(commands: &mut Commands<'_>, sought: &[Sought]) -> Result<Vec<DeliveryFacts>> {
+    let ids = || sought.iter().map(|(id, _)| (id.event_id(), id.handler()));
+    let both = ids().flat_map(|(event, handler)| [event_id(event), separate_id(event, handler)]);
+    let mut found: HashMap<Option<EventId>, Vec<Row>> = HashMap::new();
+    for row in commands.row_states(both.collect()).await? {
+        found.entry(row.event_id.clone()).or_default().push(row);
     }
+    let facts = ids().map(|(event, handler)| {
+        let rows = || found.get(&Some(event.clone())).into_iter().flatten();
+        let own = rows().find(|row| row.is_unfinished() && row.handler.as_ref() == Some(handler));
+        DeliveryFacts {
+            is_dead: own.map(|row| row.died_at.is_some()),
+            is_listed: rows().any(|row| row.handlers.contains(handler)),
+            is_removed: rows().any(|row| row.removed.contains(handler)),
+            is_handed_over: rows().any(|row| row.handed_over.contains(handler)),
+        }
+    });
+    Ok(facts.collect())
 }

@@ -12,26 +12,18 @@
 use relaybus::store::operate::{DeliveryFacts, DeliveryOutcome, Sought};
 use relaybus::store::{DeliveryId, ERASED_HEADERS};
 use relaybus::{Result, clock::Timestamp, event::EventId, registry::HandlerId};
-use sqlx::Row;
-use sqlx::postgres::PgRow;
+use sqlx::{Row, postgres::PgRow};
 
-use super::Operator;
-use super::deliver::deliver;
+use super::{Operator, deliver::deliver};
 use crate::postgres::connection::admin_query::AdminQuery;
 use crate::postgres::connection::session_connection::SessionConnection;
 use crate::postgres::encoding::args::{Binds, decode_id, encode_id, key_hash};
 use crate::postgres::encoding::decode::key;
 use crate::postgres::sql::Sql;
 
-pub(super) async fn delivery_facts(
-    store: &Operator,
-    sought: &[Sought],
-) -> Result<Vec<DeliveryFacts>> {
-    let query = AdminQuery::new(
-        "look up deliveries",
-        &store.db.sql.delivery_facts,
-        binds(sought),
-    );
+pub(super) async fn read(store: &Operator, sought: &[Sought]) -> Result<Vec<DeliveryFacts>> {
+    let statement = &store.db.sql.delivery_facts;
+    let query = AdminQuery::new("look up deliveries", statement, binds(sought));
     query.fetch(&store.db.connections, facts).await
 }
 
@@ -49,10 +41,8 @@ pub(super) async fn deliver_again(
         if row.try_get::<Option<&str>, _>("headers")? != Some(ERASED_HEADERS)
             && let Some(id) = decode_id(row.try_get("id")?)
         {
-            sought.push((
-                DeliveryId::new(handler.clone(), EventId::stored(id)),
-                key(&row)?,
-            ));
+            let id = DeliveryId::new(handler.clone(), EventId::stored(id));
+            sought.push((id, key(&row)?));
         }
     }
     let found: Vec<PgRow> = connection.rows(&sql.delivery_facts, binds(&sought)).await?;
@@ -62,9 +52,8 @@ pub(super) async fn deliver_again(
             handled.push(id.event_id().clone());
         }
     }
-    let forgotten = Binds::default()
-        .bind("handler", number)
-        .bind("ids", encoded(handled.iter()));
+    let ids: Vec<Vec<u8>> = encoded(handled.iter());
+    let forgotten = Binds::default().bind("handler", number).bind("ids", ids);
     connection.rows(&sql.forget_handler, forgotten).await?;
     deliver(sql, connection, &handled, number, now).await
 }

@@ -127,7 +127,7 @@ impl AdminStore for Operator {
             -> Page<Delivery> = page::read;
         fn locate(event: &'a EventId) -> Option<Located> = locate::event;
         fn locate_deliveries(ids: &'a [DeliveryId]) -> Vec<Delivery> = locate::deliveries;
-        fn delivery_facts(sought: &'a [Sought]) -> Vec<DeliveryFacts> = again::delivery_facts;
+        fn delivery_facts(sought: &'a [Sought]) -> Vec<DeliveryFacts> = again::read;
         fn chain(delivery: &'a Delivery) -> Option<Chain> = locate::chain;
         fn dead_groups(handler: Option<&'a HandlerId>, counted: u64, limit: usize)
             -> Vec<DeadGroup> = dead::groups;

@@ -80,7 +80,7 @@ pub(crate) async fn a_repeated_delivery_keeps_its_idempotency_key_and_waits_for_
 pub(crate) async fn a_batch_handlers_read_model_is_rebuilt_under_traffic(database: &TestDatabase) {
     let model: Arc<Model> = Arc::default();
     let builder = keeping(database).await.handlers(handlers![project]);
-    let bus: Bus = start(builder.provide_arc(model.clone())).await;
+    let bus: Bus = start(builder.provide_shared(model.clone())).await;
     publish_numbered(&bus, 0..40).await;
     let is_over = AtomicBool::new(false);
     let traffic = async {

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use futures_util::future::join_all;
+use futures_util::{FutureExt, future::join_all};
 use relaybus::DeliveryOutcome::{self, Dead, Done, Pending, Removed};
 use relaybus::admin::{Action, DeadLetters};
 use relaybus::event::{EventId, OrderingKey};
@@ -160,14 +160,14 @@ pub(crate) async fn a_handler_must_take_the_event_and_is_not_done_while_it_catch
         assert_eq!(error.code(), "RELAYBUS_CONFIGURATION");
         error.to_string()
     };
-    assert!(error(&receipt).await.contains("no such handler"));
+    assert!(error(&receipt).await.contains("`ledger`"));
     let ledger = Handled::default();
     let worker: Bus = trapped(database, Trap::BEFORE_CATCH_UP, [ledger.handler("ledger")]).await;
     for bus in [&api, &worker] {
         assert_eq!(current(bus, &receipt, "ledger").await, Pending);
     }
     let other = api.publish_detached(closed(0)).await.unwrap();
-    assert!(error(&other).await.contains("does not take events of type"));
+    assert!(error(&other).await.contains("of type `account.closed.v1`"));
     assert!(api.wait_for(&receipt, "ledger", "soon").await.is_err());
     assert_eq!(
         tokio::join!(ended(&api, &receipt, "ledger"), finish([worker])).0,
@@ -231,9 +231,8 @@ pub(crate) async fn a_bus_queries_only_for_waiters_and_reports_its_own_results_d
         Done
     );
     // A dropped waiter causes no further query.
-    let mut dropped = bus.wait_for(&receipt, "ledger", HOUR);
-    assert!(futures_util::poll!(&mut dropped).is_pending());
-    drop(dropped);
+    let dropped = bus.wait_for(&receipt, "ledger", HOUR).now_or_never();
+    assert!(dropped.is_none());
     bus.store().release();
     claims(&bus).await;
     assert_eq!(bus.store().count(QUERY), 2);
