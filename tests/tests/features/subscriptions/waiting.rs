@@ -88,10 +88,8 @@ pub(crate) async fn only_a_handled_delivery_is_done(database: &TestDatabase) {
         .unwrap();
     assert_eq!(current(&api, &duplicate, "ledger").await, Pending);
 
-    let selection = DeadLetters {
-        key: Some(key("0")),
-        ..DeadLetters::of(id("ledger"))
-    };
+    let mut selection = DeadLetters::of(id("ledger"));
+    selection.key = Some(key("0"));
     let discard = act(&api, Action::Discard { selection });
     assert_eq!(
         tokio::join!(ended(&api, &all[1], "ledger"), discard),
