@@ -185,6 +185,22 @@ async fn a_purge_deletes_nothing_that_an_admin_action_has_made_pending() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_purge_deletes_no_event_that_is_delivered_again() {
+    let mut scene = Scene::new().await;
+    let (store, mut purge) = (Arc::clone(&scene.store), PurgeRequest::new(10));
+    purge.completed_before = Some(at(86_400));
+    while scene.next([event("a")]).await {
+        Worker::open(&store, &["h"], at(1)).await.drain(at(1)).await;
+        let again = Change::DeliverAgain(handler("h"), vec![EventId::new("a").unwrap()]);
+        let (hits, purged) = scene
+            .race(&step(again), store.parts().retention.purge(&purge))
+            .await;
+        assert_eq!(hits + purged.unwrap().events, 1);
+        assert_eq!(scene.left().await.unwrap_or_default().len() as u64, hits);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_delivery_reassigned_during_a_duplicate_publish_runs_once_and_before_later_events() {
     let mut scene = Scene::new().await;
     let store = Arc::clone(&scene.store);

@@ -195,15 +195,20 @@ impl Crowd {
     }
 
     async fn look_ups(&mut self) {
+        let mut sought = Vec::new();
         for part in [
             Part::Due,
             Part::DelayedToOneTime,
             Part::OfOneKey,
             Part::DeadOfOneKindAndTime,
         ] {
-            self.desk.only(&self.id(part)).await;
+            let delivery = self.desk.only(&self.id(part)).await;
+            sought.push((delivery.id, delivery.key));
         }
         self.took("four are located", 30, 120).await;
+        let facts = self.desk.admin().delivery_facts(&sought).await.unwrap();
+        assert!(facts.iter().all(|one| one.is_dead.is_some()));
+        self.took("the facts of four", 30, 120).await;
         let admin = self.desk.admin();
         for search in [EventSearch::Prefix("01890"), EventSearch::Newest(None)] {
             assert_eq!(admin.events(search, PAGE).await.unwrap().items.len(), PAGE);

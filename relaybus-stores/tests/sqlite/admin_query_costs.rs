@@ -195,7 +195,10 @@ impl Crowd {
         let admin = self.admin();
         for part in 0..8 {
             let located = delivery_of(&self.fixture.store, self.amid(part));
-            self.within(A_PAGE, "locate", located).await;
+            let located = self.within(A_PAGE, "locate", located).await;
+            let sought = [(located.id, None)];
+            let facts = self.within(A_PAGE, "facts", admin.delivery_facts(&sought));
+            assert!(facts.await.unwrap()[0].is_dead.is_some());
         }
         let ids = Vec::from_iter((0..).take(PAGE).map(fresh_id));
         for search in [

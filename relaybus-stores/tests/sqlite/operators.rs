@@ -171,10 +171,11 @@ async fn an_event_is_delivered_or_purged_and_never_both() {
         fixture.append(fresh(number, 2, |_| None, at(0))).await;
         worker.drain(10, at(0)).await;
         let late = DeliveryId::new(handler("late"), fresh_id(number));
-        let (_, delivered) = tokio::join!(
-            act(&fixture.store, purge()),
-            act(&operator, Change::deliver(late))
-        );
+        let change = match number % 4 {
+            0 => Change::deliver(late),
+            _ => Change::DeliverAgain(handler("h"), vec![fresh_id(number)]),
+        };
+        let (_, delivered) = tokio::join!(act(&fixture.store, purge()), act(&operator, change));
         let located = operator.parts().admin.locate(&fresh_id(number)).await;
         assert_eq!(located.unwrap().is_some(), delivered == 1);
     }

@@ -167,10 +167,14 @@ pub async fn erasing_races_with_a_new_delivery<F: StoreFactory>(f: &F) {
     let eraser = rig.another().await;
     for round in 0..15 {
         let name = format!("e{round}");
-        rig.append([event(&name).to(&[])], at(0)).await;
-        let ids = [event_id(&name)];
+        let (ids, to) = ([event_id(&name)], format!("h{round}"));
+        // Every second round repeats a handled delivery.
+        let had: &[&str] = &[to.as_str()][..round % 2];
+        rig.append([event(&name).to(had)], at(0)).await;
+        rig.worker(&[&to], at(0)).await.drain(at(0)).await;
+        let change = [Change::Deliver, Change::DeliverAgain][round % 2];
         let payload = async || rig.locate(&name).await.unwrap().event.envelope.payload;
-        let adding = rig.change(Change::deliver(delivery("h", &name)), at(1));
+        let adding = rig.change(change(handler(&to), ids.to_vec()), at(1));
         let erasing = async {
             // The erase starts at another point of the delivery's transaction in each round.
             for _ in 0..round % 5 {
