@@ -34,6 +34,7 @@ const FILES: &[(&str, &str)] = &[
         "operate",
         concat!(
             include_str!("../../src/store_suite/operate/again.rs"),
+            include_str!("../../src/store_suite/operate/announcements.rs"),
             include_str!("../../src/store_suite/operate/changes.rs"),
             include_str!("../../src/store_suite/operate/erase.rs"),
             include_str!("../../src/store_suite/operate/queues.rs"),

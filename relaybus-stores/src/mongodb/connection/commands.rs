@@ -107,7 +107,7 @@ impl<'a> Commands<'a> {
         self
     }
 
-    /// Also keeps one snapshot on a replica set, where a long read otherwise moves to a newer one each time it yields.
+    /// Also keeps one snapshot on a replica set, where a long read may otherwise move to a newer one when it yields.
     pub(crate) fn in_snapshot_everywhere(mut self) -> Self {
         self.read_concern = "snapshot";
         self
