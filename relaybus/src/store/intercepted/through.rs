@@ -13,8 +13,8 @@ use crate::event::{EventId, OrderingKey};
 use crate::handler_id::HandlerId;
 use crate::store::operate::{
     AdminStore, Answer, Chain, Count, Counting, DatabaseProblem, DeadGroup, DeadRange, Delivery,
-    EventSearch, Existing, Listing, Located, Page, Pause, Queue, Record, Report, ReportKind,
-    Session, Step, StoredEvent, Waiters,
+    DeliveryFacts, EventSearch, Existing, Listing, Located, Page, Pause, Queue, Record, Report,
+    ReportKind, Session, Sought, Step, StoredEvent, Waiters,
 };
 use crate::store::subscriptions::{Decide, EventSummary, Scan, Subscription, SubscriptionStore};
 use crate::store::timers::{StoredTimer, TimerFound, TimerQuery, TimerWrite};
@@ -204,6 +204,7 @@ impl<I: Interceptor> AdminStore for Through<I> {
         fn page(listing: &'a Listing, after: Option<&'a str>, limit: usize) -> Page<Delivery>;
         fn locate(event: &'a EventId) -> Option<Located>;
         fn locate_deliveries(ids: &'a [DeliveryId]) -> Vec<Delivery>;
+        fn delivery_facts(sought: &'a [Sought]) -> Vec<DeliveryFacts>;
         fn chain(delivery: &'a Delivery) -> Option<Chain>;
         fn chains(deliveries: &'a [Delivery]) -> Vec<Option<Chain>>;
         fn dead_groups(handler: Option<&'a HandlerId>, counted: u64, limit: usize)
