@@ -75,6 +75,7 @@ const CAUSES: &[(&str, &str)] = &[
     ("Failing", "Most of a handler's recent attempts"),
     ("Hung", "An attempt has been running"),
     ("TimerOverdue", "A [timer][timers] has been due"),
+    ("Unannounced", "A dead letter's [announcement]"),
     ("Dead", "A handler has dead letters"),
     ("KeyBlocked", "A key is blocked"),
     ("Behind", "A delivery has been due"),

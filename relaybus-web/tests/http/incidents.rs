@@ -185,7 +185,8 @@ async fn the_overview_reports_retrying_deliveries_until_an_operator_dead_letters
     let packed: String = BASE64_URL_SAFE_NO_PAD.encode(action);
     let preview: String = page(router, &format!("/plan?action={packed}")).await;
     let releasing: Action = serde_json::from_str::<Action>(action).unwrap().release();
-    let link: String = BASE64_URL_SAFE_NO_PAD.encode(serde_json::to_string(&releasing).unwrap());
+    let action: &str = &serde_json::to_string(&releasing).unwrap();
+    let link: String = BASE64_URL_SAFE_NO_PAD.encode(action);
     assert!(preview.contains(&link), "{preview}");
     let plan: String = ask(router, "/api/v1/plan", &[TOKEN, JSON], action).await.1;
     let record: String = ask(

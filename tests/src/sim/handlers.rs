@@ -5,7 +5,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use acts::{Act, End};
-use relaybus::event::EventType;
 use relaybus::store::LeaseToken;
 use relaybus::{
     AnyTransaction, Backfill, BoxError, Envelope, Error, Event, Handler, HandlerContext, OnDead,
@@ -100,8 +99,6 @@ mod acts {
         Hang,
         /// Postpones the delivery or reports a rate limit.
         Wait,
-        /// Cannot decode a payload of this event type.
-        Misread(&'static str),
     }
 
     #[derive(Clone, Copy, Debug)]
@@ -127,25 +124,11 @@ mod acts {
                         takes: takes.min(most),
                     };
                 }
-                let event_type: &str = if plan.beta {
-                    "sim.beta.v1"
-                } else {
-                    "sim.alpha.v1"
-                };
-                match world.plan.sickness_of(process.slot) {
-                    Some(Sickness::Fails) => {
-                        return Self {
-                            end: End::Fail,
-                            takes,
-                        };
-                    }
-                    Some(Sickness::Outdated) => {
-                        return Self {
-                            end: End::Misread(event_type),
-                            takes,
-                        };
-                    }
-                    Some(Sickness::Blocks) | None => {}
+                if world.plan.sickness_of(process.slot) == Some(Sickness::Fails) {
+                    return Self {
+                        end: End::Fail,
+                        takes,
+                    };
                 }
                 if rng.u32(..40) == 0 {
                     takes = rng.u64(0..lease * 2);
@@ -339,11 +322,6 @@ async fn perform(process: &Process, runs: &mut [Run], act: Act) -> Result<(), Bo
         // `resume_unwind` skips the panic hook, which would print the panic.
         End::Panic => std::panic::resume_unwind(Box::new("simulated panic")),
         End::Hang => std::future::pending().await,
-        End::Misread(event_type) => Err(Box::new(Error::EventValidation {
-            event_type: EventType::from_static(event_type),
-            reason: "unknown variant".to_owned(),
-            source: None,
-        })),
         End::Wait => Err(process.world.chance(request_to_wait).into()),
     }
 }

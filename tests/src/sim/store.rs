@@ -6,7 +6,7 @@
 use std::ops::Range;
 use std::sync::Arc;
 
-use relaybus::event::EventId;
+use relaybus::event::{EventId, RawPayload};
 use relaybus::store::operate::{
     AdminStore, Answer, Change, Page, Record, Report, ReportKind, Step,
 };
@@ -22,6 +22,7 @@ use relaybus::{MemoryStore, Result, clock::Timestamp};
 use super::Mutation;
 use super::fault::Fate;
 use super::model::{Session, name_of};
+use super::plan::Sickness;
 use super::process::Process;
 use super::transaction::{SimTransaction, Simulated};
 
@@ -146,6 +147,19 @@ impl Link {
                 .collect();
         }
         self.record_turn(session, &request, completed, &turn);
+        let world = &self.process.world;
+        if world.plan.sickness_of(self.process.slot) == Some(Sickness::Outdated)
+            && !world.is_healed()
+        {
+            for claimed in turn
+                .runs
+                .iter_mut()
+                .flat_map(|run| run.deliveries.iter_mut())
+            {
+                Arc::make_mut(&mut claimed.event).payload =
+                    RawPayload::stored(r#""a newer shape""#);
+            }
+        }
         Ok(turn)
     }
 
