@@ -32,6 +32,7 @@
 //!
 //! Queries lock no rows. `admin_query` documents their limits.
 
+mod again;
 mod database_problems;
 mod dead;
 mod deliver;
@@ -61,8 +62,8 @@ use relaybus::event::{EventId, OrderingKey};
 use relaybus::registry::HandlerId;
 use relaybus::store::operate::{
     AdminStore, Answer, Chain, Count, Counting, DatabaseProblem, DeadGroup, DeadRange, Delivery,
-    EventSearch, Existing, Listing, Located, Page, Pause, Queue, Record, Report, ReportKind,
-    Session, Step, StoredEvent, Waiters,
+    DeliveryFacts, EventSearch, Existing, Listing, Located, Page, Pause, Queue, Record, Report,
+    ReportKind, Session, Sought, Step, StoredEvent, Waiters,
 };
 use relaybus::store::{DeliveryId, DeliveryPage, DeliveryQuery, EventPage, EventQuery, RateLimit};
 use tokio::sync::Semaphore;
@@ -126,6 +127,7 @@ impl AdminStore for Operator {
             -> Page<Delivery> = page::read;
         fn locate(event: &'a EventId) -> Option<Located> = locate::event;
         fn locate_deliveries(ids: &'a [DeliveryId]) -> Vec<Delivery> = locate::deliveries;
+        fn delivery_facts(sought: &'a [Sought]) -> Vec<DeliveryFacts> = again::read;
         fn chain(delivery: &'a Delivery) -> Option<Chain> = locate::chain;
         fn chains(deliveries: &'a [Delivery]) -> Vec<Option<Chain>> = locate::chains;
         fn dead_groups(handler: Option<&'a HandlerId>, counted: u64, limit: usize)

@@ -56,8 +56,8 @@ use relaybus::event::{EventId, OrderingKey};
 use relaybus::registry::HandlerId;
 use relaybus::store::operate::{
     AdminStore, Answer, Chain, Count, Counting, DatabaseProblem, DeadGroup, DeadRange, Delivery,
-    EventSearch, Existing, Listing, Located, Page, Pause, Queue, Record, Report, ReportKind,
-    Session, Step, StoredEvent, Waiters,
+    DeliveryFacts, EventSearch, Existing, Listing, Located, Page, Pause, Queue, Record, Report,
+    ReportKind, Session, Sought, Step, StoredEvent, Waiters,
 };
 use relaybus::store::{DeliveryId, DeliveryPage, DeliveryQuery, EventPage, EventQuery, RateLimit};
 use sqlx::SqlitePool;
@@ -132,6 +132,7 @@ impl AdminStore for Operator {
             -> Page<Delivery> = page::page;
         fn locate(event: &'a EventId) -> Option<Located> = locate::locate;
         fn locate_deliveries(ids: &'a [DeliveryId]) -> Vec<Delivery> = locate::deliveries;
+        fn delivery_facts(sought: &'a [Sought]) -> Vec<DeliveryFacts> = locate::facts;
         fn chain(delivery: &'a Delivery) -> Option<Chain> = locate::chain;
         fn dead_groups(handler: Option<&'a HandlerId>, counted: u64, limit: usize)
             -> Vec<DeadGroup> = dead::groups;

@@ -1,0 +1,100 @@
+//! `RelayBus::wait_for`: checks that the handler takes the event, and waits for a result from `engine::waiters`.
+
+use std::{pin::pin, sync::Arc, time::Duration};
+
+use futures_util::future::{BoxFuture, select};
+use tokio::sync::{Notify, mpsc};
+
+use super::RelayBus;
+use crate::duration::IntoDuration;
+use crate::engine::{Engine, Known, Origin, Waiters};
+use crate::error::{Error, Result};
+use crate::handler_id::HandlerId;
+use crate::publish::PublishReceipt;
+use crate::store::operate::DeliveryOutcome;
+use crate::store::{DeliveryId, EventStore};
+
+/// How long a call outlasts its timeout if the store has not answered it yet.
+const FIRST_CHECK_TIMEOUT: Duration = Duration::from_secs(1);
+
+impl<S: EventStore> RelayBus<S> {
+    /// Waits until the handler or route with the id `handler` has finished the event of `receipt`, or until `timeout` has passed.
+    /// Call it after the publishing transaction has committed. [The manual](crate::docs::publishing#waiting-for-a-handler) has an
+    /// example.
+    ///
+    /// The handler can run in any process. A result of this bus is noticed at once, and any other within about 100 ms. A waiter
+    /// holds no connection, and each poll is one query for up to 5,000 waiters of this bus.
+    ///
+    /// The call checks the store at least once, for which it can outlast `timeout` by a second. While the store is unavailable,
+    /// the outcome stays [`Pending`](DeliveryOutcome::Pending).
+    ///
+    /// # Errors
+    /// Returns `RELAYBUS_CONFIGURATION` at once if `timeout` is invalid, or if neither this bus nor a durable subscription has the
+    /// handler for the event's type. Returns `RELAYBUS_ERROR` if the store fails permanently, for example because the database role
+    /// may only publish. An error does not undo the publish.
+    ///
+    /// # Cancel safety
+    /// Cancel safe: dropping the future ends only the wait.
+    #[doc(alias("request", "invoke", "read_your_writes"))]
+    pub fn wait_for<'a>(
+        &'a self,
+        receipt: &'a PublishReceipt,
+        handler: impl AsRef<str>,
+        timeout: impl IntoDuration,
+    ) -> BoxFuture<'a, Result<DeliveryOutcome>> {
+        let handler: Result<HandlerId> = HandlerId::new(handler.as_ref());
+        boxed(&self.engine, receipt, handler, timeout.into_duration())
+    }
+}
+
+/// Not generic, so that applications do not compile the future.
+fn boxed<'a>(
+    engine: &'a Arc<Engine>,
+    receipt: &'a PublishReceipt,
+    handler: Result<HandlerId>,
+    timeout: Result<Duration>,
+) -> BoxFuture<'a, Result<DeliveryOutcome>> {
+    Box::pin(async move {
+        let (handler, timeout): (HandlerId, Duration) = (handler?, timeout?);
+        crate::task::check_runtime()?;
+        let (sender, mut results) = mpsc::unbounded_channel();
+        let checked = Notify::new();
+        let ended = async {
+            require_taker(engine, receipt, &handler).await?;
+            let id = DeliveryId::new(handler, receipt.id.clone());
+            Waiters::add(engine, (id, receipt.key.clone()), sender);
+            let mut last = results.recv().await;
+            while let Some(Ok(DeliveryOutcome::Pending)) = last {
+                checked.notify_one();
+                last = results.recv().await;
+            }
+            let last = last.unwrap_or(Ok(DeliveryOutcome::Pending));
+            last.map_err(|error| Error::store("could not check the delivery", Some(error.into())))
+        };
+        let expired = async {
+            engine.clock.sleep(timeout).await;
+            let limit = engine.clock.sleep(FIRST_CHECK_TIMEOUT);
+            select(pin!(checked.notified()), limit).await;
+        };
+        tokio::select! {
+            biased;
+            outcome = ended => outcome,
+            () = expired => Ok(DeliveryOutcome::Pending),
+        }
+    })
+}
+
+async fn require_taker(engine: &Engine, receipt: &PublishReceipt, handler: &HandlerId) -> Result {
+    let (own, event_type) = (&engine.handlers, &receipt.event_type);
+    let takes = |known: &Known| {
+        let current = known.handlers_of(own, event_type, Origin::Published);
+        let mut former = known.subscribers_of(receipt.formerly);
+        current.contains(handler) || former.any(|id| id == handler)
+    };
+    if takes(&engine.subscribers.known()) || takes(&*engine.reload_subscriptions().await?) {
+        return Ok(());
+    }
+    Err(Error::configuration(format!(
+        "cannot wait for `{handler}`, because no handler with this id takes events of type `{event_type}`: check the id and its types with `relaybus subscriptions`, or start its worker first"
+    )))
+}
