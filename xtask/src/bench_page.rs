@@ -156,7 +156,7 @@ mod tests {
     use crate::workspace;
 
     /// The phrases in the root README that quote a benchmark result, each with its result file.
-    const HEADLINES: [(&str, &str); 9] = [
+    const HEADLINES: [(&str, &str); 10] = [
         (
             "postgres-headline-variants",
             "{{webhooks, combined: relaybus, WAL bytes}} bytes of WAL per event, and riverqueue {{webhooks, combined: riverqueue, WAL bytes}}",
@@ -175,7 +175,11 @@ mod tests {
         ),
         (
             "postgres-headline-combined",
-            "{{unique-keys, combined: relaybus}} | {{unique-keys, combined: relaybus / riverqueue}} times",
+            "{{unique-keys, combined: relaybus}} | {{unique-keys, combined: relaybus / riverqueue}} times as fast as riverqueue, and {{unique-keys, combined: relaybus / gears-low-latency}} times as fast as Gears with `low_latency`. Latency is {{unique-keys, combined: relaybus, p50}} ms at p50, against {{unique-keys, combined: gears-low-latency, p50}} ms",
+        ),
+        (
+            "postgres-headline-combined",
+            "{{unique-keys, combined: relaybus-shared}} | {{unique-keys, combined: relaybus-shared / gears-high-throughput}} times as fast as Gears with `high_throughput`. Latency is {{unique-keys, combined: relaybus-shared, p50}} ms at p50, against {{unique-keys, combined: gears-high-throughput, p50}} ms. With default settings, relaybus reaches {{unique-keys, combined: relaybus / gears-high-throughput}} of that rate",
         ),
         (
             "postgres-headline-drain",
@@ -187,7 +191,7 @@ mod tests {
         ),
         (
             "sqlite-headline-combined",
-            "{{unique-keys, combined: relaybus}} | {{unique-keys, combined: relaybus / hand-written-single}} times",
+            "{{unique-keys, combined: relaybus}} | {{unique-keys, combined: relaybus / gears-high-throughput}} times as fast as Gears with `high_throughput`. Latency is {{unique-keys, combined: relaybus, p50}} ms at p50, against {{unique-keys, combined: gears-high-throughput, p50}} ms",
         ),
         (
             "sqlite-headline",
