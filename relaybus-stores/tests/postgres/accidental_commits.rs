@@ -22,7 +22,7 @@ async fn perform(steps: &str, tx: &mut PgConnection) -> Result<(), BoxError> {
     let write = format!("INSERT INTO effects VALUES ($steps${steps}$steps$)");
     for step in steps.split(", ") {
         match step {
-            "write" => drop(tx.execute(AssertSqlSafe(&*write)).await?),
+            "write" => _ = tx.execute(AssertSqlSafe(&*write)).await?,
             "nested" => {
                 let mut nested = tx.begin().await?;
                 while nested.begin().now_or_never().is_some() {}
@@ -35,13 +35,14 @@ async fn perform(steps: &str, tx: &mut PgConnection) -> Result<(), BoxError> {
             ),
             "fail" => return Err("failed".into()),
             "postpone" => return Err(Error::postponed(Duration::from_secs(60)).into()),
-            "conflict" => drop(
-                tx.execute("DO 'BEGIN RAISE serialization_failure; END'")
-                    .await?,
-            ),
+            "conflict" => {
+                _ = tx
+                    .execute("DO 'BEGIN RAISE serialization_failure; END'")
+                    .await?
+            }
             "panic" => std::panic::resume_unwind(Box::new("injected")),
             "hang" => std::future::pending().await,
-            sql => drop(tx.execute(AssertSqlSafe(sql)).await?),
+            sql => _ = tx.execute(AssertSqlSafe(sql)).await?,
         }
     }
     Ok(())

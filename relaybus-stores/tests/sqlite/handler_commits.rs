@@ -157,7 +157,7 @@ impl Probe {
                 std::future::pending::<()>().await;
             }
             does if let Some(&way) = WAYS.iter().find(|way| **way == does) => end!(tx, way),
-            sql => drop(tx.execute(AssertSqlSafe(sql.to_owned())).await?),
+            sql => _ = tx.execute(AssertSqlSafe(sql.to_owned())).await?,
         }
         Ok(())
     }

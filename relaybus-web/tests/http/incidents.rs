@@ -133,8 +133,8 @@ async fn discarding_dead_letters_never_silently_ignores_a_filter() {
     );
 }
 
-#[tokio::test]
-async fn the_overview_reports_retrying_deliveries_until_an_operator_dead_letters_them() {
+/// Starts a bus with seven deliveries that wait for a retry. One has the key `u6`.
+async fn retrying() -> RelayBus<MemoryStore> {
     let long = Duration::from_secs(3_000 * 86_400);
     let fails =
         |_: Envelope<Joined>, _| async { Err::<(), BoxError>("the partner is down".into()) };
@@ -158,6 +158,12 @@ async fn the_overview_reports_retrying_deliveries_until_an_operator_dead_letters
     bus.publish_detached(joined(6)).key("u6").await.unwrap();
     bus.drain().await.unwrap();
     bus.start().await.unwrap();
+    bus
+}
+
+#[tokio::test]
+async fn the_overview_reports_retrying_deliveries_until_an_operator_dead_letters_them() {
+    let bus = retrying().await;
     let router: &Router = &dashboard(bus.admin()).router();
     let overview =
         async || serde_json::from_str::<Value>(&page(router, "/api/v1/overview").await).unwrap();

@@ -29,11 +29,15 @@ const TARGETS: [&str; 11] = [
     "backfill",
 ];
 
-/// The calls that have begun and those that have ended, as handler and event id.
-#[derive(Clone, Default)]
-struct Calls(Arc<Mutex<[Vec<(String, String)>; 2]>>);
+/// A handler and an event id.
+type Call = (String, String);
 
-pub(crate) async fn done_means_handled_in_every_view(database: &TestDatabase) {
+/// The calls that have begun and those that have ended.
+#[derive(Clone, Default)]
+struct Calls(Arc<Mutex<[Vec<Call>; 2]>>);
+
+/// Publishes the event `e`, which one handler handles and five dead-letter.
+async fn publish_and_reject(database: &TestDatabase) {
     database.open().await.setup().await.unwrap();
     let builder = RelayBus::builder(database.open().await);
     let dying = ["discarded", "purged", "expired", "retired", "old"].map(|name| {
@@ -54,6 +58,10 @@ pub(crate) async fn done_means_handled_in_every_view(database: &TestDatabase) {
     worker.publish_detached(opened(0)).id("e").await.unwrap();
     worker.drain().await.unwrap();
     worker.stop().await.unwrap();
+}
+
+pub(crate) async fn done_means_handled_in_every_view(database: &TestDatabase) {
+    publish_and_reject(database).await;
     let brief = RetentionOptions::default().dead("1ms");
     let bus = RelayBus::builder(database.open().await)
         .retention(brief)
