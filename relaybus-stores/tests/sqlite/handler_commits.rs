@@ -148,6 +148,10 @@ impl Probe {
             "limit" => return Err(Error::rate_limited(HOUR).into()),
             "slow" => drop(self.skipped_millis.fetch_add(5, SeqCst)),
             "read" => drop(self.store.reader().await?),
+            "need the earlier writes" => {
+                drop(self.store.reader().await?);
+                (self.effects().await == "a b").ok_or(Error::non_retryable("missing"))?;
+            }
             "peek" => {
                 assert_eq!(self.effects().await, "");
                 assert_eq!(self.finished.load(SeqCst), 0);
@@ -411,6 +415,13 @@ async fn a_call_that_reads_through_the_stores_reader_runs_alone() {
     assert_eq!(rig.probe.effects().await, "a b c d");
     let rig: Rig = Rig::drained(vec![job("a", "read"), job("b", "read")], |same| same).await;
     assert_eq!(rig.probe.calls(), "a | b");
+}
+
+#[tokio::test]
+async fn a_call_that_fails_after_reading_outside_is_repeated_alone() {
+    let rig: Rig = Rig::third("need the earlier writes", |same| same).await;
+    assert_eq!(rig.probe.calls(), "a b c | c | d");
+    assert_eq!(rig.probe.effects().await, "a b c d");
 }
 
 #[tokio::test]

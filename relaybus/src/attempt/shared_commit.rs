@@ -6,6 +6,7 @@
 //! | What happens | Result |
 //! | --- | --- |
 //! | A call fails, panics, times out or postpones | Its writes are undone, and the earlier calls commit at once |
+//! | A call fails after it has read outside the transaction | It is repeated alone, because it missed the earlier calls' writes |
 //! | A call fails, and the transaction has ended | That failure stands, and each earlier call is repeated alone |
 //! | A call succeeds, but the store cannot keep its writes | It is repeated alone. So are the earlier calls, if the transaction has ended. |
 //! | The commit fails | Every call is repeated alone, even one that failed, because it has seen writes that were undone |
@@ -142,6 +143,12 @@ impl<'a> SharedCommit<'a> {
             Ok(transaction) => transaction,
             Err(ending) => {
                 self.open = self.open.take().or(lock(&progress.undone).take());
+                if let Some(open) = self.open.as_mut().filter(|_| progress.has_savepoint)
+                    && open.__savepoint().await.is_err()
+                {
+                    dropped(ending);
+                    return None;
+                }
                 return Some(ending);
             }
         };
