@@ -25,7 +25,8 @@ struct Note {
     text: String,
 }
 
-#[consumer(Note, id = "notes.read", transactional)]
+// How many waiting calls share a commit depends on timing.
+#[consumer(Note, id = "notes.read", transactional, batch = 1)]
 async fn read(_: &Note, _: &mut SqliteConnection) -> relaybus::Result {
     Ok(())
 }

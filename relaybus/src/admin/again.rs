@@ -42,14 +42,10 @@ impl Admin {
         let skipped = "erased events and unfinished, dead or discarded deliveries are skipped";
         plan.notes.push(skipped.into());
         warn_of_repeats(plan, handler);
-        let records: Records = Records::read(self.store.state()).await?;
-        if records.shortest_in_use().erases() {
-            plan.warnings.push("Retention erases the payloads of finished events, so do not empty a read model: it cannot be rebuilt".into());
-        }
         if since.is_none() {
             self.require_whole_history(handler).await?;
         } else if let Some(cause) = self.possible_purge().await? {
-            plan.warnings.push(format!("Events may have been purged, because {cause}. A read model that you empty would lose them"));
+            plan.warnings.push(format!("Events may have been purged or erased, because {cause}. A read model that you empty would lose them"));
         }
         Ok(())
     }
@@ -59,16 +55,19 @@ impl Admin {
             return Ok(());
         };
         Err(Error::configuration(format!(
-            "cannot repeat the whole history of `{handler}`, because events may have been purged ({cause}): keep its read model, and pass `--since` to repeat the events that remain"
+            "cannot repeat the whole history of `{handler}`, because events may have been purged or erased ({cause}): its read model cannot be rebuilt, so do not empty it; if repeating its writes is harmless, pass `--since` to repeat the events that remain"
         )))
     }
 
-    /// Says why events may have been purged.
+    /// Says why events may have been purged, or their payloads erased by retention.
     async fn possible_purge(&self) -> Result<Option<String>> {
         let records: Records = Records::read(self.store.state()).await?;
         if !records.all.iter().any(|one| one.is_from_start) {
             let cause = "the store has no record of `keep_completed()` from its first start";
             return Ok(Some(cause.to_owned()));
+        }
+        if records.shortest_in_use().erases() {
+            return Ok(Some("retention erases finished payloads".to_owned()));
         }
         let purge = |record: Record| match Progress::of(&record).ok()?.action {
             Action::Purge { completed, .. } if record.count > 0 => completed.map(|_| record.number),
