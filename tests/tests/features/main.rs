@@ -97,6 +97,7 @@ macro_rules! on {
             joins::a_backfill_keeps_the_delayed_events_that_another_handler_moves
             again::a_repeated_delivery_keeps_its_idempotency_key_and_waits_for_its_key
             again::a_batch_handlers_read_model_is_rebuilt_under_traffic
+            again::a_rebuild_is_rejected_if_retention_erases_payloads
             again::a_rebuild_skips_dead_discarded_and_erased_events_and_keeps_a_key_parked
             again::a_route_sends_its_events_again
             again::the_death_of_a_repeated_delivery_is_announced_too

@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use relaybus::admin::{Action, ActionRecord, Actor, Count, DeadLetters, PauseTarget, Plan};
-use relaybus::bus::{RelayBusBuilder, RetentionOptions};
+use relaybus::bus::{RelayBusBuilder, RetainPayloads, RetentionOptions};
 use relaybus::event::{EventId, OrderingKey};
 use relaybus::store::operate::Existing;
 use relaybus::store::{DeliveryId, EventStore, StateKind};
@@ -248,6 +248,15 @@ pub(crate) async fn a_rebuild_is_rejected_if_events_were_not_kept_from_the_start
     let bus: Bus = start(keeping(database).await).await;
     assert_rejected(&bus, "keep_completed()").await;
     bus.stop().await.unwrap();
+}
+
+pub(crate) async fn a_rebuild_is_rejected_if_retention_erases_payloads(database: &TestDatabase) {
+    let retention = RetentionOptions::default().keep_completed();
+    let erasing = builder(database, None).await;
+    let erasing = erasing.retention(retention.payloads(RetainPayloads::None));
+    let bus: Bus = start(erasing.handler(Handled::default().handler("ledger"))).await;
+    assert_rejected(&bus, "retention erases").await;
+    finish([bus]).await;
 }
 
 /// Releases before 0.12.0 purged without recording a start.
