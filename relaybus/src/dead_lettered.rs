@@ -19,6 +19,29 @@ use crate::handler_id::HandlerId;
 ///
 /// A bus that has a handler or route for this type publishes one such event per death in its store. The event has the
 /// original's ordering key and correlation id, but not its payload. See [the manual](crate::docs::customers).
+///
+/// # Compensating, and then discarding the dead letter
+///
+/// A dead letter parks its key. To let the key's later events run, discard it after the compensation. This handler can run twice,
+/// so the compensation must be idempotent. It cannot be `transactional`, because an admin action has its own transaction.
+///
+/// ```
+/// use relaybus::admin::{Action, Actor, DeadLetters};
+/// use relaybus::store::DeliveryId;
+/// use relaybus::{DeadLettered, RelayBus, State};
+///
+/// #[relaybus::consumer(DeadLettered, id = "shipping.compensate")]
+/// async fn compensate(letter: &DeadLettered, bus: State<RelayBus>) -> relaybus::Result {
+///     if letter.handler.as_str() == "shipping.book" {
+///         // Refund the order here.
+///         let delivery = DeliveryId::new(letter.handler.clone(), letter.event_id.clone());
+///         let admin = bus.admin();
+///         let plan = admin.plan(Action::Discard { selection: DeadLetters::one(&delivery) }).await?;
+///         admin.act(plan, &Actor::new("shipping"), "refunded").await?;
+///     }
+///     Ok(())
+/// }
+/// ```
 #[doc(alias("fault", "on_failure"))]
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]

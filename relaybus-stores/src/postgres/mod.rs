@@ -111,6 +111,8 @@
 //! - **Admin queries** lock no rows. They time out after 10 seconds, or after 5 minutes if they read everything, as an exact
 //!   count does.
 //! - **Admin actions** give priority to workers and publishers. An action that meets locked rows retries for up to 10 seconds.
+//! - **Changes by hand.** A locked delivery can block its whole worker, and one without its event becomes a dead letter. If you change a
+//!   delivery's `available_at` but not its `updated_at`, erasing can overlook it.
 //! - **A purge** takes longer with a large backlog, and with many expired events that must stay.
 //!
 //! # Migrations of your own tables

@@ -68,6 +68,16 @@
 //! - If the bus shuts down during an outage, unacknowledged events stay in the outbox, and records without a committed offset
 //!   are received again.
 //!
+//! # Headers of a dead letter
+//!
+//! The copy of an invalid record gets these additional headers, unless they would make it too large:
+//!
+//! | Header | Content |
+//! | --- | --- |
+//! | `relaybus-invalid-reason` | Why the record is invalid. |
+//! | `relaybus-source-topic`, `relaybus-source-partition`, `relaybus-source-offset` | The position of the original record. |
+//! | `relaybus-error-name`, `relaybus-error-code` | The error's name and its code, such as `RELAYBUS_KAFKA_INVALID_MESSAGE`. |
+//!
 //! # Truncated, recreated and mirrored topics
 //!
 //! - **After a log is truncated,** for example by an unclean leader election, the consumer continues where the new log
@@ -81,9 +91,16 @@
 //!   recreate the topic. In the second, the group uses `from_beginning(false)` and is stopped, because Kafka deletes a topic's
 //!   offsets with the topic.
 //!
+//! After a topic is recreated, a record without an event id can have the offset of a stored one. If the stored payload is sealed
+//! or erased, relaybus tells the two apart only by their record times.
+//!
 //! # Limits
 //!
 //! - The consumer measures the round trip to one broker when it starts, and keeps the resulting fetch size until it stops.
+//! - Groups use cooperative rebalancing. To join a group whose members use another assignor, set `partition.assignment.strategy`
+//!   to theirs with `consumer_set`.
+//! - The Kafka client panics on a header whose name is not valid UTF-8. The transport catches the panic and drops that header, but
+//!   it cannot do so if you build with `panic = "abort"`.
 //! - gzip, snappy, lz4 and zstd compression are built in.
 //! - There are no callbacks for rebalances, or for OAuth tokens that do not come from OpenID Connect.
 //! - Do not add `topic` or `all` to the consumer's `debug` property: librdkafka 2.16 can then deadlock after a topic is

@@ -275,8 +275,8 @@ macro_rules! publish_settings {
 
             /// Delays delivery by a [`Duration`](std::time::Duration), or by a string such as `"5m"`.
             ///
-            /// The event blocks nothing while it waits. When it is due, it joins the end of its ordering key. Use
-            /// [`Self::in_order`] if the key's later events must wait for it from the start.
+            /// The event blocks nothing while it waits. When a worker finds it due, it joins the end of its ordering key, so events
+            /// that are published until then go first. Use [`Self::in_order`] if the key's later events must wait for it from the start.
             #[doc(alias = "schedule")]
             pub fn delay(mut self, delay: impl IntoDuration) -> Self {
                 self.settings.delay(delay);
