@@ -165,19 +165,19 @@ impl StoreTransaction for AnyTransaction {
     }
 
     fn __until_lost(&self) -> Option<BoxFuture<'static, Error>> {
-        self.0.until_lost()
+        self.0.__until_lost()
     }
 
     fn __savepoint(&mut self) -> BoxFuture<'_, Result<bool>> {
-        self.0.savepoint()
+        self.0.__savepoint()
     }
 
     fn __undo_call(&mut self) -> BoxFuture<'_, bool> {
-        self.0.undo_call()
+        self.0.__undo_call()
     }
 
     fn __is_rolled_back(&self) -> bool {
-        self.0.is_rolled_back()
+        self.0.__is_rolled_back()
     }
 
     fn contended_keys(&self) -> Vec<u64> {
@@ -197,19 +197,12 @@ impl StoreTransaction for AnyTransaction {
     }
 }
 
-trait DynTransaction: Any + Send {
+/// Adds boxed forms of the methods that a `dyn StoreTransaction` lacks.
+trait DynTransaction: StoreTransaction + Any {
     fn commit_boxed(self: Box<Self>) -> BoxFuture<'static, std::result::Result<(), CommitError>>;
     fn rollback_boxed(self: Box<Self>) -> BoxFuture<'static, Result<()>>;
-    fn lend(&mut self, wanted: TypeId) -> Option<&mut (dyn Any + Send)>;
-    fn is_lost(&self) -> bool;
-    fn until_lost(&self) -> Option<BoxFuture<'static, Error>>;
-    fn savepoint(&mut self) -> BoxFuture<'_, Result<bool>>;
-    fn undo_call(&mut self) -> BoxFuture<'_, bool>;
-    fn is_rolled_back(&self) -> bool;
-    fn contended_keys(&self) -> Vec<u64>;
     fn check_open_boxed(&mut self) -> BoxFuture<'_, Result<()>>;
     fn protect_writes_boxed(&mut self) -> BoxFuture<'_, Result<()>>;
-    fn database(&self) -> Option<&Database>;
     fn name(&self) -> &'static str;
 }
 
@@ -222,44 +215,12 @@ impl<T: StoreTransaction> DynTransaction for T {
         Box::pin((*self).rollback())
     }
 
-    fn lend(&mut self, wanted: TypeId) -> Option<&mut (dyn Any + Send)> {
-        StoreTransaction::lend(self, wanted)
-    }
-
-    fn is_lost(&self) -> bool {
-        StoreTransaction::is_lost(self)
-    }
-
-    fn until_lost(&self) -> Option<BoxFuture<'static, Error>> {
-        self.__until_lost()
-    }
-
-    fn savepoint(&mut self) -> BoxFuture<'_, Result<bool>> {
-        self.__savepoint()
-    }
-
-    fn undo_call(&mut self) -> BoxFuture<'_, bool> {
-        self.__undo_call()
-    }
-
-    fn is_rolled_back(&self) -> bool {
-        self.__is_rolled_back()
-    }
-
-    fn contended_keys(&self) -> Vec<u64> {
-        StoreTransaction::contended_keys(self)
-    }
-
     fn check_open_boxed(&mut self) -> BoxFuture<'_, Result<()>> {
         Box::pin(self.check_open())
     }
 
     fn protect_writes_boxed(&mut self) -> BoxFuture<'_, Result<()>> {
         Box::pin(self.protect_writes())
-    }
-
-    fn database(&self) -> Option<&Database> {
-        StoreTransaction::database(self)
     }
 
     fn name(&self) -> &'static str {
@@ -275,6 +236,7 @@ macro_rules! for_handle_methods {
         $each!(server_time_in() -> Option<Timestamp>);
         $each!(put_timer(timer: &'a TimerWrite<'a>) -> TimerFound);
         $each!(take_timers(names: &'a [&'a str], now: Timestamp) -> Vec<StoredTimer>);
+        $each!(mark_announced(letters: &'a [&'a Delivery]) -> bool);
     };
 }
 
@@ -311,17 +273,8 @@ trait DynStore: Send + Sync {
         &'a self,
         options: &'a TransactionOptions,
     ) -> BoxFuture<'a, Result<AnyTransaction>>;
-    fn append<'a>(
-        &'a self,
-        transaction: &'a mut AnyTransaction,
-        batch: &'a AppendBatch,
-    ) -> BoxFuture<'a, Result<Appended>>;
+    declare!(append(batch: &'a AppendBatch) -> Appended);
     for_handle_methods!(declare);
-    fn mark_announced<'a>(
-        &'a self,
-        transaction: &'a mut AnyTransaction,
-        letters: &'a [&'a Delivery],
-    ) -> BoxFuture<'a, Result<bool>>;
     fn complete_in<'a>(
         &'a self,
         transaction: &'a mut AnyTransaction,
@@ -353,30 +306,8 @@ impl<S: EventStore> DynStore for Erased<S> {
         Box::pin(async move { self.0.begin(options).await.map(AnyTransaction::new) })
     }
 
-    fn append<'a>(
-        &'a self,
-        transaction: &'a mut AnyTransaction,
-        batch: &'a AppendBatch,
-    ) -> BoxFuture<'a, Result<Appended>> {
-        Box::pin(async move {
-            self.0
-                .append(transaction_of::<S>(transaction)?.handle(), batch)
-                .await
-        })
-    }
-
+    call_store!(append(batch: &'a AppendBatch) -> Appended);
     for_handle_methods!(call_store);
-
-    fn mark_announced<'a>(
-        &'a self,
-        transaction: &'a mut AnyTransaction,
-        letters: &'a [&'a Delivery],
-    ) -> BoxFuture<'a, Result<bool>> {
-        Box::pin(async move {
-            let handle = transaction_of::<S>(transaction)?.handle();
-            self.0.mark_announced(handle, letters).await
-        })
-    }
 
     fn complete_in<'a>(
         &'a self,
@@ -429,14 +360,6 @@ impl EventStore for AnyStore {
     }
 
     for_handle_methods!(call_erased);
-
-    fn mark_announced<'a>(
-        &'a self,
-        transaction: &'a mut AnyTransaction,
-        letters: &'a [&'a Delivery],
-    ) -> impl Future<Output = Result<bool>> + Send {
-        self.store.mark_announced(transaction, letters)
-    }
 
     fn complete_in<'a>(
         &'a self,

@@ -105,12 +105,16 @@ impl LeftSavepoint {
 }
 
 /// A transaction that the store opened. Dropping it rolls it back.
-pub trait StoreTransaction: Send + Sized + 'static {
+pub trait StoreTransaction: Send + 'static {
     /// Commits the transaction.
-    fn commit(self) -> impl Future<Output = std::result::Result<(), CommitError>> + Send;
+    fn commit(self) -> impl Future<Output = std::result::Result<(), CommitError>> + Send
+    where
+        Self: Sized;
 
     /// Rolls back the transaction and waits for the rollback to finish.
-    fn rollback(self) -> impl Future<Output = Result<()>> + Send;
+    fn rollback(self) -> impl Future<Output = Result<()>> + Send
+    where
+        Self: Sized;
 
     /// Borrows the value that a transactional handler takes as its parameter: the transaction itself, or the
     /// database client's connection inside it. Returns `None` if neither has the type `wanted`.
@@ -172,7 +176,10 @@ pub trait StoreTransaction: Send + Sized + 'static {
     ///
     /// # Cancel safety
     /// The bus drops the transaction after it has dropped the future.
-    fn check_open(&mut self) -> impl Future<Output = Result<()>> + Send {
+    fn check_open(&mut self) -> impl Future<Output = Result<()>> + Send
+    where
+        Self: Sized,
+    {
         async { Ok(()) }
     }
 
@@ -188,7 +195,10 @@ pub trait StoreTransaction: Send + Sized + 'static {
     ///
     /// # Cancel safety
     /// The bus rolls the transaction back after it has dropped the future.
-    fn protect_writes(&mut self) -> impl Future<Output = Result<()>> + Send {
+    fn protect_writes(&mut self) -> impl Future<Output = Result<()>> + Send
+    where
+        Self: Sized,
+    {
         self.check_open()
     }
 
