@@ -341,10 +341,7 @@ impl MongoStore {
             sessions: sessions.clone(),
             owns_client,
         });
-        let (backend, subscriptions, state) =
-            (assembly.clone(), operator.clone(), operator.clone());
-        let parts =
-            Parts::new(backend, assembly, retention, subscriptions, state, operator).shared();
+        let parts = Parts::new(assembly, retention, operator).shared();
         Ok(Self {
             db,
             schema,

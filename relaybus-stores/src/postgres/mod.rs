@@ -470,10 +470,7 @@ impl PostgresStore {
         });
         db.connections.start_watchdog();
         assembly.watch_supplied_pool();
-        let (backend, subscriptions, state) =
-            (assembly.clone(), operator.clone(), operator.clone());
-        let parts =
-            Parts::new(backend, assembly, retention, subscriptions, state, operator).shared();
+        let parts = Parts::new(assembly, retention, operator).shared();
         Ok(Self {
             db,
             transactions,

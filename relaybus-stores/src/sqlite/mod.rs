@@ -402,17 +402,7 @@ impl SqliteStore {
             sessions: sessions.clone(),
             operator: operator.clone(),
         });
-        let (backend, subscriptions, state) =
-            (assembly.clone(), operator.clone(), operator.clone());
-        let parts = Parts::new(
-            backend,
-            assembly,
-            retention,
-            subscriptions,
-            state,
-            operator.clone(),
-        )
-        .shared();
+        let parts = Parts::new(assembly, retention, operator.clone()).shared();
         Ok(Self {
             db,
             transactions,

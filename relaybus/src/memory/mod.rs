@@ -128,14 +128,7 @@ impl Default for MemoryStore {
         let all = Arc::new(MemoryParts {
             shared: Arc::clone(&shared),
         });
-        let parts = Parts::new(
-            all.clone(),
-            all.clone(),
-            all.clone(),
-            all.clone(),
-            all.clone(),
-            all,
-        );
+        let parts = Parts::new(all.clone(), all.clone(), all);
         Self { shared, parts }
     }
 }

@@ -38,22 +38,19 @@ pub struct Parts {
 }
 
 impl Parts {
-    /// Groups the parts of a store that every bus closes when it stops.
+    /// Groups the parts of a store that every bus closes when it stops. To keep a part in a type of its own, replace its field.
     #[must_use]
     pub fn new(
-        backend: Arc<dyn Backend>,
-        outbox: Arc<dyn Outbox>,
-        retention: Arc<dyn RetentionStore>,
-        subscriptions: Arc<dyn SubscriptionStore>,
-        state: Arc<dyn StateStore>,
-        admin: Arc<dyn AdminStore>,
+        backend: Arc<impl Backend + Outbox + 'static>,
+        retention: Arc<impl RetentionStore + 'static>,
+        admin: Arc<impl AdminStore + SubscriptionStore + StateStore + 'static>,
     ) -> Self {
         Self {
-            backend,
-            outbox,
+            backend: backend.clone(),
+            outbox: backend,
             retention,
-            subscriptions,
-            state,
+            subscriptions: admin.clone(),
+            state: admin.clone(),
             admin,
             share: None,
         }
