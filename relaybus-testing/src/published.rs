@@ -77,7 +77,7 @@ pub async fn published<E: Event>(bus: &RelayBus<impl EventStore>) -> Vec<Envelop
 
 /// The place of each event in the order of storing.
 async fn stored_order(store: &impl EventStore) -> relaybus::Result<HashMap<EventId, usize>> {
-    let store = &*store.parts().admin;
+    let (backend, store) = (&store.parts().backend, &store.parts().admin);
     let (mut events, mut after): (Vec<(Timestamp, EventId)>, Option<String>) = (Vec::new(), None);
     loop {
         let page = store
@@ -94,7 +94,7 @@ async fn stored_order(store: &impl EventStore) -> relaybus::Result<HashMap<Event
         }
     }
     events.reverse();
-    if !store.lists_newest_first() {
+    if !backend.capabilities().lists_newest_first {
         events.sort_by_key(|(stored_at, _)| *stored_at);
     }
     Ok(events.into_iter().map(|(_, id)| id).zip(0..).collect())

@@ -32,6 +32,8 @@ impl Backend for Assembly {
         capabilities.scheduling = self.db.options.scheduling;
         capabilities.timers = self.db.options.timers;
         capabilities.several_processes = true;
+        capabilities.lists_newest_first = true;
+        capabilities.purge_slack = super::retention::purge::COMPLETION_SLACK;
         capabilities.completion_history = self.db.options.history;
         capabilities.concurrent_writers = true;
         capabilities.reports_commits = self.db.options.change_streams;

@@ -105,6 +105,7 @@ impl Backend for Assembly {
         capabilities.scheduling = self.db.options.scheduling;
         capabilities.timers = self.db.options.timers;
         capabilities.several_processes = true;
+        capabilities.purge_slack = Duration::from_secs(super::dispatch::settle::SLACK_SECONDS);
         capabilities.completion_history = self.db.options.history;
         capabilities.concurrent_writers = true;
         capabilities.protects_shared_writes = true;

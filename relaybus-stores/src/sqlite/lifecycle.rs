@@ -21,6 +21,8 @@ impl Backend for Assembly {
         capabilities.rejects_stray_writes = true;
         capabilities.shares_commits = true;
         capabilities.several_processes = true;
+        capabilities.lists_newest_first = true;
+        capabilities.purge_slack = super::retention::purge::SLACK;
         capabilities.completion_history = self.db.sql.history();
         capabilities.reports_commits = self.db.wakeups.can_watch();
         // SQLite runs write transactions one at a time, which satisfies every isolation level.

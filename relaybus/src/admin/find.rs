@@ -162,7 +162,7 @@ impl Admin {
     async fn scan_events(&self, scan: &mut Scan, found: &mut Found) -> Result {
         let deadline = self.clock.monotonic() + BUDGET;
         let mut containing: Vec<EventView> = Vec::new();
-        found.is_newest_first = self.store().lists_newest_first();
+        found.is_newest_first = self.store.backend().capabilities().lists_newest_first;
         loop {
             let page: Page<StoredEvent> = self.newest(scan.cursor.as_deref()).await?;
             for event in &page.items {

@@ -158,7 +158,8 @@ impl Admin {
             Action::Purge { completed, dead } => {
                 let letters = self.count_purged(*dead, at).await?;
                 plan_purge(&mut plan, *completed, *dead, letters);
-                warn_of_slack(&mut plan, *completed, self.store().purge_slack());
+                let slack: Duration = self.store.backend().capabilities().purge_slack;
+                warn_of_slack(&mut plan, *completed, slack);
             }
             Action::Unsubscribe {
                 handler,

@@ -306,6 +306,7 @@ impl Backend for MemoryParts {
             concurrent_writers: true,
             reports_commits: true,
             scheduling: true,
+            lists_newest_first: true,
             timers: self.shared.timers.get().is_some(),
             ..Capabilities::none()
         }

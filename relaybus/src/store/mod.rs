@@ -186,6 +186,7 @@ pub use watchers::Watchers;
 use std::any::Any;
 use std::future::Future;
 use std::sync::Arc;
+use std::time::Duration;
 
 use crate::clock::Timestamp;
 use crate::error::Result;
@@ -223,6 +224,12 @@ pub struct Capabilities {
     /// Not public API. Waiting deliveries share a commit by default. This needs a single writer, `rejects_stray_writes` and savepoints.
     #[doc(hidden)]
     pub shares_commits: bool,
+    /// [`EventSearch::Newest`](operate::EventSearch::Newest) lists all events newest first, including those whose id the
+    /// publisher chose. Only then does a search report how far back in time it has gone.
+    pub lists_newest_first: bool,
+    /// How long after it was stored a completed event may be kept by a purge, because the store has not recorded when the
+    /// event was completed.
+    pub purge_slack: Duration,
     /// A sentence that the bus adds to its error when a handler takes a transaction type that the store does not
     /// provide.
     pub handle_advice: Option<&'static str>,

@@ -209,16 +209,8 @@ impl AdminStore for Operator {
         })
     }
 
-    fn lists_newest_first(&self) -> bool {
-        true
-    }
-
     fn step<'a>(&'a self, step: &'a Step) -> Answer<'a, Record> {
         Box::pin(self.apply_step(step))
-    }
-
-    fn purge_slack(&self) -> Duration {
-        super::retention::purge::COMPLETION_SLACK
     }
 
     fn put_reports<'a>(&'a self, reports: &'a [Report], existing: Existing) -> Answer<'a, ()> {

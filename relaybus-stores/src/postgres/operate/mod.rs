@@ -54,7 +54,6 @@ mod subscriptions;
 use crate::forward::forward;
 use std::ops::Range;
 use std::sync::Arc;
-use std::time::Duration;
 
 use relaybus::Result;
 use relaybus::clock::Timestamp;
@@ -161,14 +160,6 @@ impl AdminStore for Operator {
 
     fn has_timers(&self) -> Answer<'_, bool> {
         self.answer(self.db.schema.has_table("timers"))
-    }
-
-    fn lists_newest_first(&self) -> bool {
-        false
-    }
-
-    fn purge_slack(&self) -> Duration {
-        Duration::from_secs(super::dispatch::settle::SLACK_SECONDS)
     }
 
     fn delete_reports<'a>(

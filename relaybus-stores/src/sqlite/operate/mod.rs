@@ -48,7 +48,6 @@ mod subscriptions;
 
 use std::ops::Range;
 use std::sync::Arc;
-use std::time::Duration;
 
 use relaybus::Result;
 use relaybus::clock::Timestamp;
@@ -170,14 +169,6 @@ impl AdminStore for Operator {
             |_| Ok(()),
         );
         Box::pin(async move { Ok(!found.await?.is_empty()) })
-    }
-
-    fn lists_newest_first(&self) -> bool {
-        true
-    }
-
-    fn purge_slack(&self) -> Duration {
-        crate::sqlite::retention::purge::SLACK
     }
 
     fn delete_reports<'a>(

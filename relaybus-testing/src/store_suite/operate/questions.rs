@@ -274,7 +274,13 @@ pub async fn events_are_found_by_id_beginning_and_age<F: StoreFactory>(f: &F) {
         newest.extend(page.0);
         next = page.1;
     }
-    if rig.admin().lists_newest_first() {
+    if rig
+        .store()
+        .parts()
+        .backend
+        .capabilities()
+        .lists_newest_first
+    {
         assert!(newest.iter().rev().eq(&all), "{newest:?}");
     }
     assert_eq!(sorted(newest.clone()), sorted(all));

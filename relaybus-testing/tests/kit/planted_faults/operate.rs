@@ -22,10 +22,6 @@ impl AdminStore for Mutant {
         self.inner.parts().admin.description()
     }
 
-    fn lists_newest_first(&self) -> bool {
-        self.inner.parts().admin.lists_newest_first()
-    }
-
     fn ids_of_key<'a>(
         &'a self,
         key: &'a OrderingKey,

@@ -30,10 +30,6 @@ impl AdminStore for MemoryParts {
         "in memory".to_owned()
     }
 
-    fn lists_newest_first(&self) -> bool {
-        true
-    }
-
     fn queues(&self, counting: Counting, now: Timestamp) -> Answer<'_, Vec<Queue>> {
         self.answer(move |state| Ok(state.count_queues(counting, now)))
     }

@@ -5,7 +5,6 @@
 
 use std::ops::Range;
 use std::sync::Arc;
-use std::time::Duration;
 
 use super::{Interceptor, Part};
 use crate::clock::Timestamp;
@@ -226,20 +225,12 @@ impl<I: Interceptor> AdminStore for Through<I> {
         fn delete_reports(kind: ReportKind, range: Range<Timestamp>, name: Option<&'a str>) -> ();
     }
 
-    fn lists_newest_first(&self) -> bool {
-        self.inner.admin.lists_newest_first()
-    }
-
     fn step<'a>(&'a self, step: &'a Step) -> Answer<'a, Record> {
         Box::pin(self.interceptor.step(&*self.inner.admin, step))
     }
 
     fn requeue<'a>(&'a self, ids: &'a [DeliveryId], now: Timestamp) -> Answer<'a, Vec<Requeued>> {
         Box::pin(self.interceptor.requeue(&*self.inner.admin, ids, now))
-    }
-
-    fn purge_slack(&self) -> Duration {
-        self.inner.admin.purge_slack()
     }
 
     fn reports(

@@ -48,7 +48,6 @@ pub use step::{Change, Record, Step};
 
 use std::collections::HashSet;
 use std::ops::Range;
-use std::time::Duration;
 
 pub use futures_util::future::BoxFuture;
 use futures_util::{StreamExt, TryStreamExt, stream};
@@ -223,10 +222,6 @@ pub trait AdminStore: Send + Sync {
         Box::pin(std::future::ready(Ok(false)))
     }
 
-    /// Returns whether [`EventSearch::Newest`] lists all events newest first, including those whose id the publisher
-    /// chose. Only then does a search report how far back in time it has gone.
-    fn lists_newest_first(&self) -> bool;
-
     /// Returns the sessions (dispatcher registrations) that have been neither closed nor taken over by another worker.
     /// `steady` is the current monotonic time, for stores that use it to measure leases.
     fn sessions(&self, now: Timestamp, steady: Timestamp) -> Answer<'_, Vec<Session>>;
@@ -263,12 +258,6 @@ pub trait AdminStore: Send + Sync {
     /// letters, with the actor `application`.
     fn requeue<'a>(&'a self, ids: &'a [DeliveryId], now: Timestamp) -> Answer<'a, Vec<Requeued>> {
         defaults::requeue(self, ids, now)
-    }
-
-    /// Returns how long after it was stored a completed event may be kept by a purge, because the store has not
-    /// recorded when the event was completed. The default is zero.
-    fn purge_slack(&self) -> Duration {
-        Duration::ZERO
     }
 
     /// Returns up to `limit` audit log entries whose number is below `before`, newest first.
