@@ -131,8 +131,7 @@ statements! {
         hand_over_dead = hand_over + dead;
         hand_over_followers = hand_over + followers;
         hand_over_heads = hand_over + heads;
-        locate_deliveries = locate_event + many;
-        locate_event;
+        locate_deliveries;
         page_dead;
         page_dead_in_order;
         page_failing;

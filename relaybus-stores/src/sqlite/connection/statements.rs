@@ -3,7 +3,7 @@
 use std::sync::atomic::Ordering;
 
 use relaybus::{Error, Result};
-use sqlx::sqlite::SqliteRow;
+use sqlx::sqlite::{SqlitePool, SqliteRow};
 
 use super::Connections;
 use super::call::{Call, Outcome, rows, run};
@@ -26,9 +26,19 @@ impl Connections {
 
     /// Runs a statement that only reads.
     pub(crate) async fn read(&self, statement: &Statement, binds: Binds) -> Result<Vec<Outcome>> {
+        self.read_on(&self.readers, statement, binds).await
+    }
+
+    /// Like [`Self::read`], on a connection of `pool`.
+    pub(crate) async fn read_on(
+        &self,
+        pool: &SqlitePool,
+        statement: &Statement,
+        binds: Binds,
+    ) -> Result<Vec<Outcome>> {
         self.counters.reads.fetch_add(1, Ordering::Relaxed);
         let call = Call::new(statement, binds);
-        let read = async { run(&mut *self.readers.acquire().await?, call).await };
+        let read = async { run(&mut *pool.acquire().await?, call).await };
         read.await.map_err(|error| self.error("read", error))
     }
 

@@ -5,38 +5,16 @@
 //! are in the partial index `ready_moved`, which covers rows with `claims > 0` or `moved = 1`. Any statement that
 //! changes the due time of a delivery without a key must therefore raise its `claims` or set `moved`.
 
+use relaybus::Result;
 use relaybus::store::DeliveryId;
-use relaybus::store::operate::{
-    COUNTED, Chain, Count, Delivery, DeliveryFacts, Located, Sought, largest_body,
-};
-use relaybus::{Result, event::EventId};
+use relaybus::store::operate::{COUNTED, Chain, Count, Delivery, DeliveryFacts, Sought};
 use sqlx::Row;
 use sqlx::sqlite::SqliteRow;
 
 use super::Operator;
 use super::events::id_list;
-use super::rows::{delivery, stored_event};
-use crate::sqlite::connection::call::{last_rows, rows};
+use super::rows::delivery;
 use crate::sqlite::encoding::args::{Binds, JsonText, encode_id, integer, json_array};
-
-pub(super) async fn locate(store: &Operator, event: &EventId) -> Result<Option<Located>> {
-    let binds = Binds::default()
-        .with("largest_body", i64::from(largest_body(1)))
-        .with("id", encode_id(event.as_str()));
-    let outcomes = store
-        .fetch_results(&store.db.sql.operate.locate_event, binds)
-        .await?;
-    let Some(event) = rows(&outcomes).first() else {
-        return Ok(None);
-    };
-    Ok(Some(Located {
-        event: store.db.connections.column(stored_event(event))?,
-        deliveries: store
-            .db
-            .connections
-            .column(last_rows(&outcomes).iter().map(delivery).collect())?,
-    }))
-}
 
 pub(super) async fn deliveries(store: &Operator, ids: &[DeliveryId]) -> Result<Vec<Delivery>> {
     let binds = Binds::default().with("ids", id_list(ids.iter().map(DeliveryId::event_id)));

@@ -55,8 +55,8 @@ use relaybus::event::{EventId, OrderingKey};
 use relaybus::registry::HandlerId;
 use relaybus::store::operate::{
     AdminStore, Answer, Chain, Count, Counting, DatabaseProblem, DeadGroup, DeadRange, Delivery,
-    DeliveryFacts, EventSearch, Existing, Listing, Located, Page, Pause, Queue, Record, Report,
-    ReportKind, Session, Sought, Step, StoredEvent, Waiters,
+    DeliveryFacts, EventSearch, Existing, Listing, Page, Pause, Queue, Record, Report, ReportKind,
+    Session, Sought, Step, StoredEvent, Waiters,
 };
 use relaybus::store::{DeliveryId, DeliveryPage, DeliveryQuery, EventPage, EventQuery, RateLimit};
 use sqlx::SqlitePool;
@@ -129,7 +129,6 @@ impl AdminStore for Operator {
         fn list_events(query: &'a EventQuery) -> EventPage = Self::events_page;
         fn page(listing: &'a Listing, after: Option<&'a str>, limit: usize)
             -> Page<Delivery> = page::page;
-        fn locate(event: &'a EventId) -> Option<Located> = locate::locate;
         fn locate_deliveries(ids: &'a [DeliveryId]) -> Vec<Delivery> = locate::deliveries;
         fn delivery_facts(sought: &'a [Sought]) -> Vec<DeliveryFacts> = locate::facts;
         fn chain(delivery: &'a Delivery) -> Option<Chain> = locate::chain;

@@ -1,7 +1,5 @@
 //! Runs admin queries on their own connection pool, and decodes the row formats that several queries share.
 
-use std::sync::atomic::Ordering;
-
 use relaybus::event::{EventId, EventType, OrderingKey};
 use relaybus::store::operate::{Delivery, ErrorId, Failure, StoredEvent};
 use relaybus::store::{DeliveryId, DeliveryStatus};
@@ -11,7 +9,7 @@ use sqlx::sqlite::SqliteRow;
 
 use super::Operator;
 use super::listing::event;
-use crate::sqlite::connection::call::{Call, Outcome, rows, run};
+use crate::sqlite::connection::call::rows;
 use crate::sqlite::encoding::args::{Binds, JsonText, decode_id, json_array};
 use crate::statements::Statement;
 
@@ -23,28 +21,12 @@ impl Operator {
         binds: Binds,
         read: impl Fn(&SqliteRow) -> sqlx::Result<T>,
     ) -> Result<Vec<T>> {
-        let outcomes = self.fetch_results(statement, binds).await?;
-        self.db
-            .connections
-            .column(rows(&outcomes).iter().map(read).collect())
-    }
-
-    /// Runs an admin query, and returns the result of each of its statements.
-    pub(super) async fn fetch_results(
-        &self,
-        statement: &Statement,
-        binds: Binds,
-    ) -> Result<Vec<Outcome>> {
-        self.db.connections.recheck_file()?;
-        self.db
-            .connections
-            .counters()
-            .reads
-            .fetch_add(1, Ordering::Relaxed);
-        let call = Call::new(statement, binds);
-        let read = async { run(&mut *self.admin_pool.acquire().await?, call).await };
-        read.await
-            .map_err(|error| self.db.connections.error("read", error))
+        let connections = &self.db.connections;
+        connections.recheck_file()?;
+        let outcomes = connections
+            .read_on(&self.admin_pool, statement, binds)
+            .await?;
+        connections.column(rows(&outcomes).iter().map(read).collect())
     }
 }
 

@@ -167,14 +167,13 @@ FROM ({>from_ready} {ready} d INDEXED BY {ready_key} WHERE handler = :handler AN
   UNION ALL {>from_dead} {ready} r INDEXED BY {ready_key} CROSS JOIN {dead} d ON d.seq = r.seq AND d.handler = r.handler
     WHERE r.handler = :handler AND r.key = :key AND r.claims < 0) {>with_event};
 
--- name: locate_event
--- Returns an event, and then its deliveries. No index lists all deliveries of an event, so the `UNION` tries each
+-- name: locate_deliveries
+-- The deliveries of these events. No index lists all deliveries of an event, so the `UNION` tries each
 -- place: `ready` at the original due time, `ready` at a changed due time, `ready` as the head of the key, `waiting` and
 -- `dead`.
-{^many}SELECT {>event} FROM {events} e WHERE e.id = :id;{/many}
 WITH sought AS MATERIALIZED (SELECT h.value AS handler, e.seq, e.key, coalesce(e.due_at, e.created_at) AS due_at
   FROM {events} e CROSS JOIN json_each(e.handlers) h
-  WHERE {^many}e.id = :id{/many}{#many}e.id IN (SELECT unhex(value) FROM json_each(:ids)){/many})
+  WHERE e.id IN (SELECT unhex(value) FROM json_each(:ids)))
 SELECT {>delivery} FROM (
   {>from_ready} sought s CROSS JOIN {ready} d WHERE d.handler = s.handler AND d.due_at = s.due_at AND d.seq = s.seq
     AND {>is_no_marker}

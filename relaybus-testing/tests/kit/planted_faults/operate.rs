@@ -175,6 +175,10 @@ impl AdminStore for Mutant {
         })
     }
 
+    fn locate_deliveries<'a>(&'a self, ids: &'a [DeliveryId]) -> Answer<'a, Vec<Delivery>> {
+        self.inner.parts().admin.locate_deliveries(ids)
+    }
+
     fn chain<'a>(&'a self, delivery: &'a Delivery) -> Answer<'a, Option<Chain>> {
         Box::pin(async move {
             let mut chain = self.inner.parts().admin.chain(delivery).await?;

@@ -19,11 +19,12 @@ use crate::event::{EventId, OrderingKey};
 use crate::handler_id::HandlerId;
 use crate::store::operate::{
     AdminStore, Answer, Chain, Count, Counting, DeadGroup, DeadRange, Delivery, DeliveryFacts,
-    EventSearch, Existing, Listing, Located, Page, Pause, Queue, Record, Report, ReportKind,
-    Session, Sought, Step, StoredEvent,
+    EventSearch, Existing, Listing, Page, Pause, Queue, Record, Report, ReportKind, Session,
+    Sought, Step, StoredEvent,
 };
-use crate::store::{DeliveryPage, DeliveryQuery, EventPage, EventQuery};
-use crate::store::{StateKind, StateStore};
+use crate::store::{
+    DeliveryId, DeliveryPage, DeliveryQuery, EventPage, EventQuery, StateKind, StateStore,
+};
 
 impl AdminStore for MemoryParts {
     fn description(&self) -> String {
@@ -32,6 +33,15 @@ impl AdminStore for MemoryParts {
 
     fn queues(&self, counting: Counting, now: Timestamp) -> Answer<'_, Vec<Queue>> {
         self.answer(move |state| Ok(state.count_queues(counting, now)))
+    }
+
+    fn count_retries<'a>(
+        &'a self,
+        handler: &'a HandlerId,
+        after: Timestamp,
+        _counting: Counting,
+    ) -> Answer<'a, Count> {
+        self.answer(move |state| Ok(state.count_retries(handler, after)))
     }
 
     fn list_deliveries<'a>(
@@ -55,8 +65,8 @@ impl AdminStore for MemoryParts {
         self.answer(move |state| state.page(listing, after, limit))
     }
 
-    fn locate<'a>(&'a self, event: &'a EventId) -> Answer<'a, Option<Located>> {
-        self.answer(move |state| Ok(state.locate(event)))
+    fn locate_deliveries<'a>(&'a self, ids: &'a [DeliveryId]) -> Answer<'a, Vec<Delivery>> {
+        self.answer(move |state| Ok(state.locate_deliveries(ids)))
     }
 
     fn delivery_facts<'a>(&'a self, sought: &'a [Sought]) -> Answer<'a, Vec<DeliveryFacts>> {

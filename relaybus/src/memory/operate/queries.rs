@@ -1,15 +1,14 @@
 //! Counts, kinds of dead letters, and where one delivery stands.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashSet};
 
 use super::page::{death_in, death_of};
 use crate::clock::Timestamp;
-use crate::event::EventId;
 use crate::handler_id::HandlerId;
 use crate::memory::state::{self, Place, State, Status};
 use crate::store::DeliveryId;
 use crate::store::operate::{
-    Chain, Count, Counting, DeadGroup, DeadRange, Delivery, DeliveryFacts, Located, Queue,
+    Chain, Count, Counting, DeadGroup, DeadRange, Delivery, DeliveryFacts, Queue,
 };
 
 impl State {
@@ -54,14 +53,20 @@ impl State {
         }
     }
 
-    pub(super) fn locate(&self, event: &EventId) -> Option<Located> {
-        let position = *self.ids.get(event)?;
-        let row = self.events.get(&position)?;
-        let show = |&queue| self.show(Place { queue, position });
-        Some(Located {
-            event: self.show_event(row),
-            deliveries: row.handlers.iter().filter_map(show).collect(),
-        })
+    pub(super) fn count_retries(&self, handler: &HandlerId, after: Timestamp) -> Count {
+        let all = self.deliveries_of(handler).map(|(_, _, one)| one);
+        count(
+            all.filter(|one| {
+                one.status == Status::Pending && one.attempts > 0 && one.due_at > after
+            }),
+        )
+    }
+
+    pub(super) fn locate_deliveries(&self, ids: &[DeliveryId]) -> Vec<Delivery> {
+        let mut seen: HashSet<Place> = HashSet::new();
+        let places = ids.iter().filter_map(|id| self.place_of(id));
+        let distinct = places.filter(|place| seen.insert(*place));
+        distinct.filter_map(|place| self.show(place)).collect()
     }
 
     pub(super) fn facts(&self, id: &DeliveryId) -> Option<DeliveryFacts> {

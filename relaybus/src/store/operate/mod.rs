@@ -46,7 +46,6 @@ pub use queries::{
 pub use reports::{Existing, Report, ReportKind};
 pub use step::{Change, Record, Step};
 
-use std::collections::HashSet;
 use std::ops::Range;
 
 pub use futures_util::future::BoxFuture;
@@ -54,8 +53,8 @@ use futures_util::{StreamExt, TryStreamExt, stream};
 
 use super::pauses::RateLimit;
 use super::{
-    DeliveryId, DeliveryPage, DeliveryQuery, DeliveryStatus, EventPage, EventQuery, HandlerBacklog,
-    MAX_PAGE, Requeued, Statistics, defaults,
+    DeliveryId, DeliveryPage, DeliveryQuery, EventPage, EventQuery, HandlerBacklog, Requeued,
+    Statistics, defaults,
 };
 use crate::clock::Timestamp;
 use crate::error::Result;
@@ -64,8 +63,6 @@ use crate::handler_id::HandlerId;
 
 /// The maximum number of deliveries in one call of [`AdminStore::delivery_facts`].
 pub(crate) const MAX_SOUGHT: usize = 5_000;
-/// The maximum number of concurrent lookups in the default [`AdminStore::locate_deliveries`].
-const MAX_LOOKUPS: usize = 4;
 
 /// The boxed future that the methods of a store's [parts](super::Parts) return.
 pub type Answer<'a, T> = BoxFuture<'a, Result<T>>;
@@ -86,31 +83,12 @@ pub trait AdminStore: Send + Sync {
     /// Counts the pending deliveries of `handler` that have at least one counted attempt and are due after `after`.
     /// A store need not have an index for this. It may stop after reading [`Counting::limit`] deliveries, and then
     /// returns a lower bound. It may omit deliveries that wait for an earlier one with the same key.
-    ///
-    /// The default reads [`Listing::Unfinished`].
     fn count_retries<'a>(
         &'a self,
         handler: &'a HandlerId,
         after: Timestamp,
         counting: Counting,
-    ) -> Answer<'a, Count> {
-        Box::pin(async move {
-            let listing = Listing::Unfinished(handler.clone());
-            let is_retry = |one: &&Delivery| {
-                one.status == DeliveryStatus::Pending && one.attempts > 0 && one.due_at > after
-            };
-            let (mut read, mut retries, mut cursor): (u64, u64, Option<String>) = (0, 0, None);
-            while read < counting.limit() {
-                let page: Page<Delivery> = self.page(&listing, cursor.as_deref(), MAX_PAGE).await?;
-                retries += page.items.iter().filter(is_retry).count() as u64;
-                if page.next.is_none() {
-                    return Ok(Count::Exact(retries));
-                }
-                (read, cursor) = (read + MAX_PAGE as u64, page.next);
-            }
-            Ok(Count::AtLeast(retries))
-        })
-    }
+    ) -> Answer<'a, Count>;
 
     /// Returns one page of deliveries, oldest event first.
     fn list_deliveries<'a>(
@@ -152,24 +130,28 @@ pub trait AdminStore: Send + Sync {
     ) -> Answer<'a, Page<Delivery>>;
 
     /// Looks up an event together with its unfinished and dead-lettered deliveries.
-    fn locate<'a>(&'a self, event: &'a EventId) -> Answer<'a, Option<Located>>;
+    ///
+    /// The default calls [`events`](Self::events) and [`locate_deliveries`](Self::locate_deliveries). A store on a server
+    /// overrides it to save a round trip.
+    fn locate<'a>(&'a self, event: &'a EventId) -> Answer<'a, Option<Located>> {
+        Box::pin(async move {
+            let search = EventSearch::Ids(std::slice::from_ref(event));
+            let Some(stored) = self.events(search, 1).await?.items.pop() else {
+                return Ok(None);
+            };
+            let id = |handler: &HandlerId| DeliveryId::new(handler.clone(), event.clone());
+            let ids: Vec<DeliveryId> = stored.handlers.iter().map(id).collect();
+            let deliveries: Vec<Delivery> = self.locate_deliveries(&ids).await?;
+            Ok(Some(Located {
+                event: stored,
+                deliveries,
+            }))
+        })
+    }
 
     /// Returns those of the deliveries `ids` that are unfinished or dead-lettered, in any order. The result may also
     /// include other deliveries of the same events. A requeue by id passes up to 500 ids in each call.
-    ///
-    /// The default calls [`locate`](Self::locate) once for each event.
-    fn locate_deliveries<'a>(&'a self, ids: &'a [DeliveryId]) -> Answer<'a, Vec<Delivery>> {
-        let events: HashSet<&EventId> = ids.iter().map(DeliveryId::event_id).collect();
-        let lookups: Vec<_> = events.into_iter().map(|event| self.locate(event)).collect();
-        Box::pin(async move {
-            let mut lookups = stream::iter(lookups).buffered(MAX_LOOKUPS);
-            let mut found: Vec<Delivery> = Vec::new();
-            while let Some(located) = lookups.try_next().await? {
-                found.extend(located.into_iter().flat_map(|located| located.deliveries));
-            }
-            Ok(found)
-        })
-    }
+    fn locate_deliveries<'a>(&'a self, ids: &'a [DeliveryId]) -> Answer<'a, Vec<Delivery>>;
 
     /// Returns the facts of each of up to 5,000 deliveries, in the same order. All facts of a delivery must come from one
     /// snapshot of committed data. While [`wait_for`](crate::RelayBus::wait_for) waits, it calls this ten times per second, so use one
