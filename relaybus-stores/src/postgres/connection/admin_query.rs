@@ -26,6 +26,7 @@ pub(crate) const FULL_SCAN_TIMEOUT: Duration = Duration::from_secs(300);
 
 /// A statement of the admin API, with its bind parameters and its timeout.
 pub(crate) struct AdminQuery<'a> {
+    connections: &'a Connections,
     /// Describes the operation in error messages, such as "list pauses".
     what: &'static str,
     statement: &'a Statement,
@@ -34,8 +35,14 @@ pub(crate) struct AdminQuery<'a> {
 }
 
 impl<'a> AdminQuery<'a> {
-    pub(crate) fn new(what: &'static str, statement: &'a Statement, binds: Binds) -> Self {
+    pub(crate) fn new(
+        connections: &'a Connections,
+        what: &'static str,
+        statement: &'a Statement,
+        binds: Binds,
+    ) -> Self {
         Self {
+            connections,
             what,
             statement,
             binds,
@@ -53,16 +60,8 @@ impl<'a> AdminQuery<'a> {
     }
 
     /// Runs the query, and decodes each row of the result with `read`.
-    pub(crate) async fn fetch<T>(
-        self,
-        store: &Connections,
-        read: impl Fn(&PgRow) -> sqlx::Result<T>,
-    ) -> Result<Vec<T>> {
-        let what = self.what;
-        each_row(what, &self.rows(store).await?, read)
-    }
-
-    async fn rows(self, store: &Connections) -> Result<Vec<PgRow>> {
+    pub(crate) async fn fetch<T>(self, read: impl Fn(&PgRow) -> sqlx::Result<T>) -> Result<Vec<T>> {
+        let store: &Connections = self.connections;
         let permit = acquire_permit(&store.admin_query_permits, self.what).await?;
         let millis: u128 = self.limit.as_millis();
         let settings = format!("SET LOCAL statement_timeout = {millis}; {BY_INDEXES}");
@@ -82,7 +81,8 @@ impl<'a> AdminQuery<'a> {
                 .unwrap_or_else(timed_out)
         });
         let result = ended.await.ok_or_else(|| store.failed(self.what, None))?;
-        result.map_err(|error| store.failed(self.what, Some(error)))
+        let rows = result.map_err(|error| store.failed(self.what, Some(error)))?;
+        each_row(self.what, &rows, read)
     }
 }
 

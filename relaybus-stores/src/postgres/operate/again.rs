@@ -15,7 +15,6 @@ use relaybus::{Result, clock::Timestamp, event::EventId, registry::HandlerId};
 use sqlx::{Row, postgres::PgRow};
 
 use super::{Operator, deliver::deliver};
-use crate::postgres::connection::admin_query::AdminQuery;
 use crate::postgres::connection::session_connection::SessionConnection;
 use crate::postgres::encoding::args::{Binds, decode_id, encode_id, key_hash};
 use crate::postgres::encoding::decode::key;
@@ -23,8 +22,8 @@ use crate::postgres::sql::Sql;
 
 pub(super) async fn read(store: &Operator, sought: &[Sought]) -> Result<Vec<DeliveryFacts>> {
     let statement = &store.db.sql.delivery_facts;
-    let query = AdminQuery::new("look up deliveries", statement, binds(sought));
-    query.fetch(&store.db.connections, facts).await
+    let query = store.query("look up deliveries", statement, binds(sought));
+    query.fetch(facts).await
 }
 
 /// Returns the number of added deliveries. `number` stands for `handler` in the tables.

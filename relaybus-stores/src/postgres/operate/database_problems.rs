@@ -16,7 +16,6 @@ use sqlx::postgres::PgRow;
 use super::Operator;
 use super::held_locks::origin;
 use crate::optional_steps::index_problem;
-use crate::postgres::connection::admin_query::AdminQuery;
 use crate::postgres::encoding::args::{Binds, Time};
 
 /// A held-back vacuum is reported only when the deliveries table has at least this many dead tuples.
@@ -33,16 +32,13 @@ const STANDBY_FIX: &str =
     "End the oldest transaction on the standby, or turn off its `hot_standby_feedback`.";
 
 pub(super) async fn list(store: &Operator, now: Timestamp) -> Result<Vec<DatabaseProblem>> {
-    let query = AdminQuery::new(
+    let query = store.query(
         "check what holds back vacuum",
         &store.db.sql.vacuum_holder,
         Binds::default(),
     );
     let mut found = vec![index_problem(&store.db.schema.missing_index_names().await?)];
-    match query
-        .fetch(&store.db.connections, |row| problem(row, now))
-        .await
-    {
+    match query.fetch(|row| problem(row, now)).await {
         Ok(holders) => found.extend(holders),
         // This check needs the server's statistics views, to which a server can deny access. Report the other problems
         // anyway.

@@ -5,7 +5,6 @@ use relaybus::{Result, registry::HandlerId};
 use sqlx::Row;
 
 use super::{Operator, rows};
-use crate::postgres::connection::admin_query::AdminQuery;
 use crate::postgres::encoding::args::{Binds, Time};
 use crate::postgres::encoding::decode;
 
@@ -24,18 +23,16 @@ pub(super) async fn groups(
         // Read at least one dead letter per error group, because the oldest one provides the group's `first_at`.
         .bind("counted", rows::bigint(counted.max(1)))
         .bind("limit", rows::bigint(limit));
-    let groups = AdminQuery::new(COUNTING, &store.db.sql.dead_groups, binds).fetch(
-        &store.db.connections,
-        |row| {
-            Ok(DeadGroup {
-                handler: decode::handler(row, "name")?,
-                error_id: ErrorId(row.try_get("kind")?),
-                count: rows::count(row, "letters", counted)?,
-                first_at: decode::time(row, "first_at")?,
-                last_at: decode::time(row, "last_at")?,
-            })
-        },
-    );
+    let query = store.query(COUNTING, &store.db.sql.dead_groups, binds);
+    let groups = query.fetch(|row| {
+        Ok(DeadGroup {
+            handler: decode::handler(row, "name")?,
+            error_id: ErrorId(row.try_get("kind")?),
+            count: rows::count(row, "letters", counted)?,
+            first_at: decode::time(row, "first_at")?,
+            last_at: decode::time(row, "last_at")?,
+        })
+    });
     groups.await
 }
 
@@ -46,10 +43,10 @@ pub(super) async fn count(
 ) -> Result<Count> {
     let counted = counting.limit();
     let binds = range_binds(range, i32::MIN).bind("counted", rows::bigint(counted));
-    let query = AdminQuery::new(COUNTING, &store.db.sql.count_dead, binds).timeout_for(counting);
-    let counts = query.fetch(&store.db.connections, |row| {
-        rows::count(row, "letters", counted)
-    });
+    let query = store
+        .query(COUNTING, &store.db.sql.count_dead, binds)
+        .timeout_for(counting);
+    let counts = query.fetch(|row| rows::count(row, "letters", counted));
     Ok(counts.await?.pop().unwrap_or_default())
 }
 

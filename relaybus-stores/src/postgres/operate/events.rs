@@ -11,7 +11,6 @@ use sqlx::postgres::PgRow;
 
 use super::{Operator, rows};
 use crate::ids::ranges_of;
-use crate::postgres::connection::admin_query::AdminQuery;
 use crate::postgres::encoding::args::{Binds, decode_id, encode_id};
 use crate::postgres::encoding::event_columns::envelope;
 
@@ -47,8 +46,9 @@ pub(super) async fn search(
             rows::bigint(limit.saturating_add(usize::from(is_paged))),
         )
         .bind("largest_body", largest_body(limit));
-    let found = AdminQuery::new("read events", statement, binds)
-        .fetch(&store.db.connections, read)
+    let found = store
+        .query("read events", statement, binds)
+        .fetch(read)
         .await?;
     let Page { items, next } = Page::of(found, limit, |id| encode_cursor(id));
     let items = items.into_iter().flatten().collect();
@@ -66,8 +66,8 @@ pub(super) async fn ids_of_key(
         .bind("key", key.as_str())
         .bind("limit", rows::bigint(KEY_MATCHES));
     let read = |row: &PgRow| Ok((row.try_get(0)?, row.try_get(1)?, row.try_get(2)?));
-    let query = AdminQuery::new("scan the events of a key", &store.db.sql.ids_of_key, binds);
-    let found: Vec<(Vec<u8>, bool, bool)> = query.fetch(&store.db.connections, read).await?;
+    let query = store.query("scan the events of a key", &store.db.sql.ids_of_key, binds);
+    let found: Vec<(Vec<u8>, bool, bool)> = query.fetch(read).await?;
     let of_key = found.iter().filter(|(_, has_key, _)| *has_key);
     Ok(Page {
         items: of_key

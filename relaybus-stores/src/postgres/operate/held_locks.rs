@@ -10,21 +10,18 @@ use sqlx::Row;
 use sqlx::postgres::PgRow;
 
 use super::Operator;
-use crate::postgres::connection::admin_query::AdminQuery;
 use crate::postgres::encoding::args::{Binds, Time};
 
 pub(super) async fn list(
     store: &Operator,
     now: Timestamp,
 ) -> Result<Vec<(Waiters, DatabaseProblem)>> {
-    let query = AdminQuery::new(
+    let query = store.query(
         "check for lock waits",
         &store.db.sql.lock_holders,
         Binds::default(),
     );
-    let mut found = query
-        .fetch(&store.db.connections, |row| lock_holder(row, now))
-        .await?;
+    let mut found = query.fetch(|row| lock_holder(row, now)).await?;
     // The check may read the store's tables, so it must not wait behind a lock on them.
     if found
         .iter()
@@ -41,18 +38,18 @@ pub(super) async fn list(
 
 async fn write_freeze(store: &Operator, now: Timestamp) -> Result<Option<DatabaseProblem>> {
     const CHECKING: &str = "check whether the database is read-only";
-    let query = AdminQuery::new(CHECKING, &store.db.sql.wraparound, Binds::default());
-    if let Some(problem) = query.fetch(&store.db.connections, wraparound).await?.pop() {
+    let query = store.query(CHECKING, &store.db.sql.wraparound, Binds::default());
+    if let Some(problem) = query.fetch(wraparound).await?.pop() {
         return Ok(Some(problem));
     }
-    let query = AdminQuery::new(CHECKING, &store.db.sql.write_freeze, Binds::default());
-    let Some(problem) = query.fetch(&store.db.connections, read_only).await?.pop() else {
+    let query = store.query(CHECKING, &store.db.sql.write_freeze, Binds::default());
+    let Some(problem) = query.fetch(read_only).await?.pop() else {
         return Ok(None);
     };
     // The workers' role may override the setting.
     let binds = Binds::default().bind("now", Time::from(now));
-    let query = AdminQuery::new(CHECKING, &store.db.sql.renewed_session, binds);
-    let renewed = query.fetch(&store.db.connections, |_| Ok(())).await?;
+    let query = store.query(CHECKING, &store.db.sql.renewed_session, binds);
+    let renewed = query.fetch(|_| Ok(())).await?;
     Ok(renewed.is_empty().then_some(problem))
 }
 

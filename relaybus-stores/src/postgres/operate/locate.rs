@@ -19,7 +19,6 @@ use sqlx::Row;
 use sqlx::postgres::PgRow;
 
 use super::{Operator, events, rows};
-use crate::postgres::connection::admin_query::AdminQuery;
 use crate::postgres::encoding::args::{Binds, encode_id, key_hash};
 
 const LOOKING: &str = "look up deliveries";
@@ -32,8 +31,8 @@ pub(super) async fn event(store: &Operator, id: &EventId) -> Result<Option<Locat
     let key = event.envelope.key.as_ref();
     let key: Option<i64> = key.map(|key| key_hash(key.as_str()));
     let binds = event_binds(vec![(encode_id(id.as_str()), key)]);
-    let query = AdminQuery::new(LOOKING, &store.db.sql.deliveries_of, binds);
-    let deliveries = query.fetch(&store.db.connections, rows::delivery).await?;
+    let query = store.query(LOOKING, &store.db.sql.deliveries_of, binds);
+    let deliveries = query.fetch(rows::delivery).await?;
     Ok(Some(Located { event, deliveries }))
 }
 
@@ -45,18 +44,16 @@ pub(super) async fn deliveries(store: &Operator, ids: &[DeliveryId]) -> Result<V
         .map(|id| encode_id(id.event_id().as_str()))
         .collect();
     let binds = Binds::default().bind("ids", events);
-    let events = AdminQuery::new(LOOKING, &store.db.sql.event_keys, binds).fetch(
-        &store.db.connections,
-        |row| {
-            let key: Option<&str> = row.try_get("key")?;
-            Ok((row.try_get("id")?, key.map(key_hash)))
-        },
-    );
+    let query = store.query(LOOKING, &store.db.sql.event_keys, binds);
+    let events = query.fetch(|row| {
+        let key: Option<&str> = row.try_get("key")?;
+        Ok((row.try_get("id")?, key.map(key_hash)))
+    });
     let handlers: BTreeSet<&str> = ids.iter().map(|id| id.handler().as_str()).collect();
     let handlers: Vec<String> = handlers.into_iter().map(str::to_owned).collect();
     let binds = event_binds(events.await?).bind("handlers", handlers);
-    let query = AdminQuery::new(LOOKING, &store.db.sql.deliveries_of_handlers, binds);
-    query.fetch(&store.db.connections, rows::delivery).await
+    let query = store.query(LOOKING, &store.db.sql.deliveries_of_handlers, binds);
+    query.fetch(rows::delivery).await
 }
 
 /// Binds each event's encoded id and the hash of its ordering key, by which the event's deliveries are looked up.
@@ -98,8 +95,8 @@ pub(super) async fn chains(
             };
             Ok((rows::number(row, "place")?, chain))
         };
-        let query = AdminQuery::new(LOOKING, &store.db.sql.chains, binds);
-        let mut found = BTreeMap::from_iter(query.fetch(&store.db.connections, read).await?);
+        let query = store.query(LOOKING, &store.db.sql.chains, binds);
+        let mut found = BTreeMap::from_iter(query.fetch(read).await?);
         chains.extend((1..).take(some.len()).map(|place| found.remove(&place)));
     }
     Ok(chains)

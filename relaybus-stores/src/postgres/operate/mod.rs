@@ -69,9 +69,12 @@ use tokio::sync::Semaphore;
 
 use self::spare::IdleAdminConnection;
 use super::append::Publisher;
+use super::connection::admin_query::AdminQuery;
 use super::db::Db;
 use super::dispatch::Sessions;
+use super::encoding::args::Binds;
 use super::retention::Retention;
+use crate::statements::Statement;
 
 /// Runs admin queries and actions, and changes subscriptions.
 #[derive(Debug)]
@@ -108,6 +111,16 @@ impl Operator {
 
     fn answer<'a, T>(&'a self, call: impl Future<Output = Result<T>> + Send + 'a) -> Answer<'a, T> {
         self.db.connections.answer(call)
+    }
+
+    fn query<'a>(&'a self, what: &'static str, sql: &'a Statement, binds: Binds) -> AdminQuery<'a> {
+        AdminQuery::new(&self.db.connections, what, sql, binds)
+    }
+
+    /// Runs a statement that workers send, so it does not wait for running admin queries.
+    async fn write(&self, what: &str, statement: &Statement, binds: Binds) -> Result {
+        self.db.connections.fetch(what, statement, binds).await?;
+        Ok(())
     }
 }
 

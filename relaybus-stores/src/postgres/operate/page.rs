@@ -6,7 +6,6 @@ use sqlx::Row;
 
 use super::dead::range_binds;
 use super::{Operator, rows};
-use crate::postgres::connection::admin_query::AdminQuery;
 use crate::postgres::encoding::args::{Binds, Time, key_hash};
 use crate::postgres::sql::Sql;
 use crate::statements::Statement;
@@ -21,11 +20,11 @@ pub(super) async fn read(
     let (statement, binds) = statement(&store.db.sql, listing, after.transpose()?);
     let limit = limit.max(1);
     let binds = binds.bind("limit", rows::bigint(limit.saturating_add(1)));
-    let mut query = AdminQuery::new("list deliveries", statement, binds);
+    let mut query = store.query("list deliveries", statement, binds);
     if matches!(listing, Listing::DeadInOrder(_)) {
         query = query.timeout_for(Counting::Exact);
     }
-    let found = query.fetch(&store.db.connections, |row| {
+    let found = query.fetch(|row| {
         let delivery: Delivery = rows::delivery(row)?;
         let cursor = PageCursor {
             error_id: delivery.error_id.map_or(0, |id| id.0),

@@ -7,15 +7,14 @@ use relaybus::store::operate::{Pause, PauseTarget};
 use sqlx::Row;
 
 use super::{Operator, rows};
-use crate::postgres::connection::admin_query::AdminQuery;
 use crate::postgres::dispatch::lease::paused::target;
 use crate::postgres::dispatch::settle::rate_limits::rate_limit;
 use crate::postgres::encoding::args::{Binds, Time, key_hash};
 use crate::postgres::encoding::decode;
 
 pub(super) async fn list(store: &Operator) -> Result<Vec<Pause>> {
-    let query = AdminQuery::new("list pauses", &store.db.sql.all_pauses, Binds::default());
-    let pauses = query.fetch(&store.db.connections, |row| {
+    let query = store.query("list pauses", &store.db.sql.all_pauses, Binds::default());
+    let pauses = query.fetch(|row| {
         Ok(Pause {
             target: target(row)?,
             since: decode::time(row, "since")?,
@@ -30,12 +29,12 @@ pub(super) async fn rate_limits(store: &Operator) -> Result<Vec<RateLimit>> {
     if !store.db.schema.detect_queues().await? {
         return Ok(Vec::new());
     }
-    let query = AdminQuery::new(
+    let query = store.query(
         "list rate limits",
         &store.db.sql.all_rate_limits,
         Binds::default(),
     );
-    query.fetch(&store.db.connections, rate_limit).await
+    query.fetch(rate_limit).await
 }
 
 pub(super) fn pause_binds(pause: &Pause) -> Binds {

@@ -5,7 +5,6 @@ use relaybus::{Result, clock::Timestamp, registry::HandlerId};
 use sqlx::Row;
 
 use super::{Operator, rows};
-use crate::postgres::connection::admin_query::AdminQuery;
 use crate::postgres::dispatch::scan::low_water_marks::{FULL_EVERY, LowWaterMarks};
 use crate::postgres::encoding::args::{Binds, Time};
 use crate::postgres::encoding::decode;
@@ -21,19 +20,17 @@ pub(super) async fn count(
         .bind("counted", rows::bigint(counted))
         .bind("exact", counting == Counting::Exact);
     let binds: Binds = current_marks(store, now).await?.bind(binds);
-    let query = AdminQuery::new("count deliveries", &store.db.sql.queues, binds);
-    let queues = query
-        .timeout_for(counting)
-        .fetch(&store.db.connections, |row| {
-            let mut queue = Queue::new(decode::handler(row, "name")?);
-            queue.waiting = rows::count(row, "waiting", counted)?;
-            queue.later = rows::count(row, "later", counted)?;
-            queue.processing = rows::number(row, "processing")?;
-            queue.dead = rows::count(row, "dead", counted)?;
-            let oldest: Option<Time> = row.try_get_unchecked("oldest")?;
-            queue.oldest_due_at = oldest.map(Timestamp::from);
-            Ok((row.try_get("unfinished")? || !queue.dead.is_zero()).then_some(queue))
-        });
+    let query = store.query("count deliveries", &store.db.sql.queues, binds);
+    let queues = query.timeout_for(counting).fetch(|row| {
+        let mut queue = Queue::new(decode::handler(row, "name")?);
+        queue.waiting = rows::count(row, "waiting", counted)?;
+        queue.later = rows::count(row, "later", counted)?;
+        queue.processing = rows::number(row, "processing")?;
+        queue.dead = rows::count(row, "dead", counted)?;
+        let oldest: Option<Time> = row.try_get_unchecked("oldest")?;
+        queue.oldest_due_at = oldest.map(Timestamp::from);
+        Ok((row.try_get("unfinished")? || !queue.dead.is_zero()).then_some(queue))
+    });
     Ok(queues.await?.into_iter().flatten().collect())
 }
 
@@ -43,14 +40,12 @@ async fn current_marks(store: &Operator, now: Timestamp) -> Result<LowWaterMarks
     let Some(mut marks) = store.sessions.count_marks().clone() else {
         return Ok(LowWaterMarks::default());
     };
-    let query = AdminQuery::new(
+    let query = store.query(
         "count deliveries",
         &store.db.sql.survey,
         marks.survey(None, now, FULL_EVERY),
     );
-    let mut found: Vec<LowWaterMarks> = query
-        .fetch(&store.db.connections, |row| marks.after(row, now))
-        .await?;
+    let mut found: Vec<LowWaterMarks> = query.fetch(|row| marks.after(row, now)).await?;
     let marks: LowWaterMarks = found.pop().unwrap_or_default();
     if let Some(kept) = store.sessions.count_marks().as_mut() {
         kept.clone_from(&marks);
@@ -69,26 +64,24 @@ pub(super) async fn retries(
         .bind("handler", handler.as_str())
         .bind("after", Time::from(after))
         .bind("counted", rows::bigint(counted));
-    let query = AdminQuery::new("count deliveries", &store.db.sql.count_retries, binds);
-    let counts = query
-        .timeout_for(counting)
-        .fetch(&store.db.connections, |row| {
-            let unkeyed: u64 = rows::number(row, "unkeyed")?;
-            let is_all: bool = rows::number(row, "read")? < counted;
-            Ok(rows::count(row, "keyed", counted)?
-                + if is_all {
-                    Count::Exact(unkeyed)
-                } else {
-                    Count::AtLeast(unkeyed)
-                })
-        });
+    let query = store.query("count deliveries", &store.db.sql.count_retries, binds);
+    let counts = query.timeout_for(counting).fetch(|row| {
+        let unkeyed: u64 = rows::number(row, "unkeyed")?;
+        let is_all: bool = rows::number(row, "read")? < counted;
+        Ok(rows::count(row, "keyed", counted)?
+            + if is_all {
+                Count::Exact(unkeyed)
+            } else {
+                Count::AtLeast(unkeyed)
+            })
+    });
     Ok(counts.await?.pop().unwrap_or_default())
 }
 
 pub(super) async fn completed(store: &Operator) -> Result<u64> {
     let statement = &store.db.sql.count_completed;
-    let query = AdminQuery::new("count deliveries", statement, Binds::default());
+    let query = store.query("count deliveries", statement, Binds::default());
     let query = query.timeout_for(Counting::Exact);
-    let counts = query.fetch(&store.db.connections, |row| rows::number(row, "completed"));
+    let counts = query.fetch(|row| rows::number(row, "completed"));
     Ok(counts.await?.pop().unwrap_or(0))
 }

@@ -9,7 +9,6 @@ use relaybus::{Result, clock::Timestamp};
 use sqlx::Row;
 
 use super::{Operator, rows};
-use crate::postgres::connection::admin_query::AdminQuery;
 use crate::postgres::encoding::args::{Binds, Time};
 use crate::postgres::encoding::decode;
 
@@ -18,14 +17,12 @@ const ALWAYS: Range<Timestamp> = Timestamp::EPOCH..Timestamp::MAX;
 impl StateStore for Operator {
     fn read_state(&self, kind: StateKind) -> Answer<'_, Vec<(String, String)>> {
         let binds = range_binds(kind as i16, ALWAYS).bind("limit", i64::MAX);
-        let query = AdminQuery::new(
+        let query = self.query(
             "read the state in the reports table",
             &self.db.sql.read_reports,
             binds,
         );
-        self.answer(query.fetch(&self.db.connections, |row| {
-            Ok((row.try_get("name")?, row.try_get("body")?))
-        }))
+        self.answer(query.fetch(|row| Ok((row.try_get("name")?, row.try_get("body")?))))
     }
 
     fn write_state<'a>(
@@ -43,13 +40,10 @@ impl StateStore for Operator {
             Existing::Keep => &self.db.sql.put_state,
         };
         let row = (kind as i16, Time::from(Timestamp::EPOCH), name, body);
-        let written =
-            (self.db.connections).fetch("write the stored state", statement, put_binds([row]));
-        self.answer(async { written.await.map(drop) })
+        self.answer(self.write("write the stored state", statement, put_binds([row])))
     }
 }
 
-/// Writes reports. Workers call this, so it bypasses `AdminQuery` and does not wait for running admin queries.
 pub(super) async fn put(store: &Operator, reports: &[Report], existing: Existing) -> Result<()> {
     let rows = reports
         .iter()
@@ -59,12 +53,7 @@ pub(super) async fn put(store: &Operator, reports: &[Report], existing: Existing
         Existing::Replace => &store.db.sql.replace_reports,
         Existing::Keep => &store.db.sql.put_reports,
     };
-    store
-        .db
-        .connections
-        .fetch("write reports", statement, binds)
-        .await
-        .map(drop)
+    store.write("write reports", statement, binds).await
 }
 
 pub(super) async fn read(
@@ -74,17 +63,15 @@ pub(super) async fn read(
     limit: usize,
 ) -> Result<Vec<Report>> {
     let binds = range_binds(kind as i16, range).bind("limit", rows::bigint(limit));
-    let reports = AdminQuery::new("read reports", &store.db.sql.read_reports, binds).fetch(
-        &store.db.connections,
-        |row| {
-            Ok(Report {
-                kind,
-                at: decode::time(row, "at")?,
-                name: row.try_get("name")?,
-                body: row.try_get("body")?,
-            })
-        },
-    );
+    let query = store.query("read reports", &store.db.sql.read_reports, binds);
+    let reports = query.fetch(|row| {
+        Ok(Report {
+            kind,
+            at: decode::time(row, "at")?,
+            name: row.try_get("name")?,
+            body: row.try_get("body")?,
+        })
+    });
     reports.await
 }
 
@@ -95,11 +82,8 @@ pub(super) async fn time(
 ) -> Result<Option<Timestamp>> {
     let binds = Binds::default().bind("kind", kind as i16);
     let binds = binds.bind("newer", rows::bigint(skip));
-    let query = AdminQuery::new("read reports", &store.db.sql.report_time, binds);
-    Ok(query
-        .fetch(&store.db.connections, |row| decode::time(row, "at"))
-        .await?
-        .pop())
+    let query = store.query("read reports", &store.db.sql.report_time, binds);
+    Ok(query.fetch(|row| decode::time(row, "at")).await?.pop())
 }
 
 pub(super) async fn delete(
@@ -109,11 +93,8 @@ pub(super) async fn delete(
     name: Option<&str>,
 ) -> Result<()> {
     let binds = range_binds(kind, range).bind("name", name);
-    let query = AdminQuery::new("delete reports", &store.db.sql.delete_reports, binds);
-    query
-        .fetch(&store.db.connections, |_| Ok(()))
-        .await
-        .map(drop)
+    let query = store.query("delete reports", &store.db.sql.delete_reports, binds);
+    query.fetch(|_| Ok(())).await.map(drop)
 }
 
 fn put_binds<'a>(rows: impl IntoIterator<Item = (i16, Time, &'a str, &'a str)>) -> Binds {

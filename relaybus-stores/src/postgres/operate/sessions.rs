@@ -6,7 +6,6 @@ use relaybus::{Result, clock::Timestamp};
 use sqlx::Row;
 
 use super::{Operator, rows};
-use crate::postgres::connection::admin_query::AdminQuery;
 use crate::postgres::connection::session_connection::SessionConnection;
 use crate::postgres::dispatch::lease::rename::session_name;
 use crate::postgres::dispatch::lease::takeover::{LockedSession, ReleaseReason};
@@ -19,12 +18,12 @@ pub(super) async fn list(
     steady: Timestamp,
 ) -> Result<Vec<Session>> {
     let ahead = now.as_micros().saturating_sub(steady.as_micros());
-    let query = AdminQuery::new(
+    let query = store.query(
         "list sessions",
         &store.db.sql.open_sessions,
         Binds::default(),
     );
-    let sessions = query.fetch(&store.db.connections, |row| {
+    let sessions = query.fetch(|row| {
         let mut ends = decode::time(row, "lease_expires_at")?.as_micros();
         // Correct the stored expiry for any jump of the wall clock since the session opened. The column `ahead` is the
         // wall clock's offset from the monotonic clock at that opening. The current offset minus the stored offset is

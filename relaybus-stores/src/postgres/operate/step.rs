@@ -18,9 +18,7 @@ use super::hand_over::hand_over;
 use super::pauses::{pause_binds, target_binds};
 use super::{Operator, rows, sessions};
 use crate::postgres::background::{elapsed_since, instant, sleep};
-use crate::postgres::connection::admin_query::{
-    AdminQuery, FULL_SCAN_TIMEOUT, PAGE_TIMEOUT, acquire_permit,
-};
+use crate::postgres::connection::admin_query::{FULL_SCAN_TIMEOUT, PAGE_TIMEOUT, acquire_permit};
 use crate::postgres::connection::session_connection::SessionConnection;
 use crate::postgres::encoding::args::{Binds, Time, claims_column};
 use crate::postgres::error::{sqlstate, store_error};
@@ -47,17 +45,17 @@ pub(super) async fn records(
     let binds = Binds::default()
         .bind("before", before.map_or(i64::MAX, rows::bigint))
         .bind("limit", rows::bigint(limit));
-    let query = AdminQuery::new("list actions", &store.db.sql.records, binds);
-    query.fetch(&store.db.connections, record).await
+    let query = store.query("list actions", &store.db.sql.records, binds);
+    query.fetch(record).await
 }
 
 pub(super) async fn unfinished_records(store: &Operator) -> Result<Vec<Record>> {
-    let query = AdminQuery::new(
+    let query = store.query(
         "list actions",
         &store.db.sql.unfinished_records,
         Binds::default(),
     );
-    query.fetch(&store.db.connections, record).await
+    query.fetch(record).await
 }
 
 fn record(row: &PgRow) -> sqlx::Result<Record> {

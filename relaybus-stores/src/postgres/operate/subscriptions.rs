@@ -16,7 +16,6 @@ use sqlx::postgres::PgRow;
 use super::events::{decode_cursor, encode_cursor};
 use super::{Operator, rows};
 use crate::postgres::append::read_subscriptions::subscription;
-use crate::postgres::connection::admin_query::AdminQuery;
 use crate::postgres::encoding::args::{Binds, Time, decode_id, key_hash, key_lock_id, query};
 use crate::postgres::encoding::decode::{self, each_row};
 use crate::statements::Statement;
@@ -64,13 +63,7 @@ impl SubscriptionStore for Operator {
     }
 
     fn advance_version(&self) -> Answer<'_, ()> {
-        self.answer(async {
-            self.db
-                .connections
-                .fetch(CHANGING, &self.db.sql.advance_version, Binds::default())
-                .await
-                .map(drop)
-        })
+        self.answer(self.write(CHANGING, &self.db.sql.advance_version, Binds::default()))
     }
 
     fn open_transactions(&self) -> Answer<'_, Vec<String>> {
@@ -131,8 +124,8 @@ impl SubscriptionStore for Operator {
                     row.try_get::<bool, _>("is_last")?.then_some(cursor),
                 ))
             };
-            let query = AdminQuery::new(SCANNING, &self.db.sql.scan_events, binds);
-            let found = query.fetch(&self.db.connections, read).await?;
+            let query = self.query(SCANNING, &self.db.sql.scan_events, binds);
+            let found = query.fetch(read).await?;
             Ok(Page {
                 next: found.iter().find_map(|(_, cursor)| cursor.clone()),
                 items: found.into_iter().filter_map(|(event, _)| event).collect(),
@@ -226,11 +219,7 @@ impl Operator {
             .bind("types", types)
             .bind("handlers", handlers)
             .bind("seen", seen);
-        self.db
-            .connections
-            .fetch(operation, statement, binds)
-            .await
-            .map(drop)
+        self.write(operation, statement, binds).await
     }
 }
 

@@ -34,8 +34,9 @@ impl Schema {
                 return Ok(());
             }
             let binds = named(&found).map_err(|error| store_error(NAMING, error))?;
-            let query = AdminQuery::new(NAMING, &self.sql.backfill_error_ids, binds);
-            if query.fetch(&self.connections, |_| Ok(())).await?.is_empty() {
+            let statement = &self.sql.backfill_error_ids;
+            let query = AdminQuery::new(&self.connections, NAMING, statement, binds);
+            if query.fetch(|_| Ok(())).await?.is_empty() {
                 return Ok(());
             }
         }
