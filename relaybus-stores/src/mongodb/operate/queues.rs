@@ -110,12 +110,7 @@ impl Operator {
                 .and_then(|sums| number_at(sums, name))
                 .map_or(0, i64::unsigned_abs)
         };
-        Ok(keyed
-            + if sum("read") < max {
-                Count::Exact(sum("retries"))
-            } else {
-                Count::AtLeast(sum("retries"))
-            })
+        Ok(keyed + Count::among(sum("retries"), sum("read"), max))
     }
 
     /// Finds the handlers that have deliveries in certain states. Each of `fields` names a document field that exists

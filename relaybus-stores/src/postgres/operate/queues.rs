@@ -67,13 +67,8 @@ pub(super) async fn retries(
     let query = store.query("count deliveries", &store.db.sql.count_retries, binds);
     let counts = query.timeout_for(counting).fetch(|row| {
         let unkeyed: u64 = rows::number(row, "unkeyed")?;
-        let is_all: bool = rows::number(row, "read")? < counted;
-        Ok(rows::count(row, "keyed", counted)?
-            + if is_all {
-                Count::Exact(unkeyed)
-            } else {
-                Count::AtLeast(unkeyed)
-            })
+        let unkeyed = Count::among(unkeyed, rows::number(row, "read")?, counted);
+        Ok(rows::count(row, "keyed", counted)? + unkeyed)
     });
     Ok(counts.await?.pop().unwrap_or_default())
 }

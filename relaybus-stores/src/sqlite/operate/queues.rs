@@ -35,11 +35,7 @@ pub(super) async fn retries(
         .with("most", integer(max));
     let read = |row: &SqliteRow| {
         let (retries, read): (u64, u64) = (row.try_get(0)?, row.try_get(1)?);
-        Ok(if read < max {
-            Count::Exact(retries)
-        } else {
-            Count::AtLeast(retries)
-        })
+        Ok(Count::among(retries, read, max))
     };
     let counts = store.fetch(&store.db.sql.operate.count_retries, binds, read);
     Ok(counts.await?.pop().unwrap_or_default())
@@ -56,11 +52,7 @@ fn queue(row: &SqliteRow, max: u64, now: Timestamp) -> sqlx::Result<Queue> {
     let followers: u64 = row.try_get("followers")?;
     let later: u64 = row.try_get("later_followers")?;
     // If the query stopped at its limit, the unread followers may or may not be due, so both counts are lower bounds.
-    let of_followers = if followers < max {
-        Count::Exact
-    } else {
-        Count::AtLeast
-    };
+    let of_followers = |some: u64| Count::among(some, followers, max);
     let mut queue = Queue::new(HandlerId::stored(row.try_get("handler")?));
     queue.waiting = count("due")? + of_followers(followers - later);
     queue.later = count("later")? + of_followers(later);

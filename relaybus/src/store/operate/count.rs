@@ -50,10 +50,16 @@ impl Count {
     /// exact if `found` is below `limit`, and a lower bound otherwise.
     #[must_use]
     pub fn up_to(found: u64, limit: u64) -> Self {
-        if found < limit {
-            Self::Exact(found)
+        Self::among(found.min(limit), found, limit)
+    }
+
+    /// Like [`up_to`](Self::up_to), for a query that found `matches` among the `read` rows.
+    #[must_use]
+    pub fn among(matches: u64, read: u64, limit: u64) -> Self {
+        if read < limit {
+            Self::Exact(matches)
         } else {
-            Self::AtLeast(limit)
+            Self::AtLeast(matches)
         }
     }
 
