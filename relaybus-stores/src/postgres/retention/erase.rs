@@ -21,11 +21,12 @@ use relaybus::event::EventId;
 use relaybus::store::operate::Page;
 use relaybus::store::{ERASED_HEADERS, ERASED_PAYLOAD, EraseRequest};
 use relaybus::{Error, Result};
-use sqlx::Row;
+use sqlx::{Row, postgres::PgRow};
 
 use super::Retention;
 use crate::postgres::background::{lock, run_to_completion};
 use crate::postgres::encoding::args::{Binds, decode_id, encode_id, key_hash, query};
+use crate::postgres::encoding::decode::each_row;
 use crate::postgres::error::store_error;
 use crate::postgres::sql::BY_INDEXES;
 use crate::statements::Statement;
@@ -123,20 +124,15 @@ impl Retention {
             .connections
             .fetch(ERASING, &self.db.sql.unerased_events, binds)
             .await?;
-        let mut page = Page {
-            items: Vec::new(),
-            next: None,
-        };
-        for row in &rows {
-            let read = row.try_get(0).and_then(|id| Ok((id, row.try_get(1)?)));
-            let (id, is_erased): (&[u8], bool) =
-                read.map_err(|error| store_error(ERASING, error))?;
-            if let Some(id) = decode_id(id) {
-                page.items
-                    .extend((!is_erased).then(|| EventId::stored(id.clone())));
-                page.next = (rows.len() == PAGE).then_some(id);
-            }
-        }
-        Ok(page)
+        let read = |row: &PgRow| Ok((decode_id(row.try_get(0)?), row.try_get(1)?));
+        let found: Vec<(Option<String>, bool)> = each_row(ERASING, &rows, read)?;
+        let last = found.iter().rev().find_map(|(id, _)| id.clone());
+        let unerased = found.into_iter().filter(|(_, is_erased)| !is_erased);
+        Ok(Page {
+            items: unerased
+                .filter_map(|(id, _)| id.map(EventId::stored))
+                .collect(),
+            next: last.filter(|_| rows.len() == PAGE),
+        })
     }
 }

@@ -14,9 +14,10 @@ use relaybus::event::EventId;
 use relaybus::store::operate::Page;
 use relaybus::store::{ERASED_HEADERS, ERASED_PAYLOAD, EraseRequest};
 use sqlx::Row;
+use sqlx::sqlite::SqliteRow;
 
 use super::Retention;
-use crate::sqlite::connection::call::{Call, changes, rows};
+use crate::sqlite::connection::call::{Call, changes};
 use crate::sqlite::encoding::args::{Binds, decode_id, encode_id, integer, json_list};
 
 /// The number of events that `unerased_events` scans per page.
@@ -38,40 +39,30 @@ impl Retention {
                 .with("headers", ERASED_HEADERS)
         };
         let binds = of_events().with("keeps_dead", request.keeps_dead);
-        let finished = self
-            .db
-            .connections
-            .read(&self.db.sql.fixed.finished_events, binds)
-            .await?;
+        let (connections, sql) = (&self.db.connections, &self.db.sql.fixed);
+        let read = |row: &SqliteRow| Ok((row.try_get(0)?, row.try_get(1)?));
+        let finished = connections.read_all(&sql.finished_events, binds, read);
+        let finished: Vec<(i64, String)> = finished.await?;
         let mut erased: u64 = 0;
-        for events in rows(&finished).chunks(TRANSACTION) {
+        for events in finished.chunks(TRANSACTION) {
             let mut calls: Vec<Call> = Vec::with_capacity(events.len());
-            for row in events {
-                let (seq, handlers): (i64, String) = (
-                    self.db.connections.column(row.try_get(0))?,
-                    self.db.connections.column(row.try_get(1))?,
-                );
+            for (seq, handlers) in events {
                 let binds = Binds::default()
                     .with("payload", ERASED_PAYLOAD)
                     .with("headers", ERASED_HEADERS)
-                    .with("seq", seq)
-                    .with("handlers", handlers);
-                calls.push(Call::new(&self.db.sql.fixed.erase_event, binds));
+                    .with("seq", *seq)
+                    .with("handlers", handlers.as_str());
+                calls.push(Call::new(&sql.erase_event, binds));
             }
-            let results = self
-                .db
-                .connections
-                .write_together("erase payloads", calls)
-                .await?;
+            let results = connections.write_together("erase payloads", calls).await?;
             erased += results
                 .iter()
                 .map(|outcomes| changes(outcomes, 0))
                 .sum::<u64>();
         }
         if request.clears_errors {
-            let call = Call::new(&self.db.sql.fixed.clear_errors, of_events());
-            self.db
-                .connections
+            let call = Call::new(&sql.clear_errors, of_events());
+            connections
                 .write_together("erase errors", vec![call])
                 .await?;
         }
@@ -84,27 +75,19 @@ impl Retention {
             .with("headers", ERASED_HEADERS)
             .with("after", after)
             .with("limit", integer(PAGE));
-        let outcomes = self
-            .db
-            .connections
-            .read(&self.db.sql.fixed.unerased_events, binds)
-            .await?;
-        let mut items: Vec<EventId> = Vec::new();
-        for row in rows(&outcomes) {
-            if !self.db.connections.column::<bool>(row.try_get(2))? {
-                items.extend(
-                    decode_id(self.db.connections.column(row.try_get(1))?).map(EventId::stored),
-                );
-            }
-        }
-        let last = rows(&outcomes)
-            .get(PAGE - 1)
-            .map(|row| row.try_get::<i64, _>(0));
-        let next = self
-            .db
-            .connections
-            .column(last.transpose())?
-            .map(|seq| seq.to_string());
+        let read = |row: &SqliteRow| {
+            let is_left_out: bool = row.try_get(2)?;
+            let id = if is_left_out {
+                None
+            } else {
+                decode_id(row.try_get(1)?)
+            };
+            Ok((row.try_get(0)?, id.map(EventId::stored)))
+        };
+        let found = (self.db.connections).read_all(&self.db.sql.fixed.unerased_events, binds, read);
+        let found: Vec<(i64, Option<EventId>)> = found.await?;
+        let next = found.get(PAGE - 1).map(|(seq, _)| seq.to_string());
+        let items = found.into_iter().filter_map(|(_, id)| id).collect();
         Ok(Page { items, next })
     }
 }
