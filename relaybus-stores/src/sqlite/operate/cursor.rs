@@ -17,6 +17,14 @@ pub(super) struct PageCursor {
 }
 
 impl PageCursor {
+    /// The position in a list of events, which is sorted only by `seq`.
+    pub(super) fn of_event(seq: i64) -> Self {
+        Self {
+            seq,
+            ..Self::default()
+        }
+    }
+
     /// Parses a cursor that [`Self::text`] produced. Rejects a malformed cursor, or one that belongs to another list.
     pub(super) fn read(list: &str, text: Option<&str>) -> Result<Option<Self>> {
         let read = |text: &str| {

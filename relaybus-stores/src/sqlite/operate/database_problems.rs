@@ -16,10 +16,6 @@ const MIB: u64 = 1024 * 1024;
 const LONG_LOCK: Duration = Duration::from_secs(2);
 const FIRST_INTERVAL: Duration = Duration::from_millis(20);
 
-pub(super) async fn list(store: &Operator, _now: Timestamp) -> Result<Vec<DatabaseProblem>> {
-    Ok(Vec::from_iter(large_log(store).await?))
-}
-
 pub(super) async fn held_locks(
     store: &Operator,
     _now: Timestamp,
@@ -67,10 +63,10 @@ async fn held_lock(store: &Operator) -> sqlx::Result<Option<DatabaseProblem>> {
     Ok(None)
 }
 
-async fn large_log(store: &Operator) -> Result<Option<DatabaseProblem>> {
+pub(super) async fn large_log(store: &Operator, _now: Timestamp) -> Result<Vec<DatabaseProblem>> {
     let (size, limit): (u64, u64) = (store.db.schema.log_size(), store.db.options.log_limit);
     if size <= limit {
-        return Ok(None);
+        return Ok(Vec::new());
     }
     // A long read transaction makes the write-ahead log grow, but the log also stays large after that reader has
     // finished. To find out whether a reader is still active, run a checkpoint: such a reader keeps it from copying all
@@ -85,7 +81,7 @@ async fn large_log(store: &Operator) -> Result<Option<DatabaseProblem>> {
                 .error("check the write-ahead log", error)
         })?;
     if copied == frames {
-        return Ok(None);
+        return Ok(Vec::new());
     }
     let detail: String = format!(
         "The log has {} MiB, and its limit is {} MiB. It grows with every write until the oldest read transaction ends. \
@@ -93,8 +89,8 @@ async fn large_log(store: &Operator) -> Result<Option<DatabaseProblem>> {
         size.div_ceil(MIB),
         limit / MIB
     );
-    Ok(Some(DatabaseProblem::new(
+    Ok(vec![DatabaseProblem::new(
         "A reader keeps the write-ahead log above its limit",
         detail,
-    )))
+    )])
 }

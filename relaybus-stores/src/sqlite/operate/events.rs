@@ -68,11 +68,10 @@ async fn newest(store: &Operator, after: Option<&str>, limit: usize) -> Result<P
         .with("seq", before)
         .with("limit", rows_for(limit));
     let read = |row: &SqliteRow| {
-        let cursor = PageCursor {
-            seq: row.try_get("seq")?,
-            ..PageCursor::default()
-        };
-        Ok((stored_event(row)?, cursor))
+        Ok((
+            stored_event(row)?,
+            PageCursor::of_event(row.try_get("seq")?),
+        ))
     };
     let rows = store.fetch(&store.db.sql.operate.events_newest, binds, read);
     Ok(page_of(NEWEST, rows.await?, limit))
@@ -93,18 +92,11 @@ pub(super) async fn ids_of_key(
     let found: Vec<(Option<String>, i64, bool)> = store
         .fetch(&store.db.sql.operate.ids_of_key, binds, read)
         .await?;
-    let cursor = |seq: i64| {
-        PageCursor {
-            seq,
-            ..PageCursor::default()
-        }
-        .text(NEWEST)
-    };
     Ok(Page {
         next: found
             .last()
             .filter(|(.., has_key)| !has_key || found.len() == KEY_MATCHES)
-            .map(|(_, seq, _)| cursor(*seq)),
+            .map(|(_, seq, _)| PageCursor::of_event(*seq).text(NEWEST)),
         items: found
             .into_iter()
             .filter_map(|(id, _, has_key)| id.filter(|_| has_key))

@@ -142,7 +142,7 @@ impl AdminStore for Operator {
         fn sessions(now: Timestamp, steady: Timestamp) -> Vec<Session> = sessions::sessions;
         fn pauses() -> Vec<Pause> = pauses::pauses;
         fn rate_limits() -> Vec<RateLimit> = Self::list_rate_limits;
-        fn database_problems(now: Timestamp) -> Vec<DatabaseProblem> = database_problems::list;
+        fn database_problems(now: Timestamp) -> Vec<DatabaseProblem> = database_problems::large_log;
         fn held_locks(now: Timestamp)
             -> Vec<(Waiters, DatabaseProblem)> = database_problems::held_locks;
         fn step(step: &'a Step) -> Record = step::apply;

@@ -145,10 +145,7 @@ impl SubscriptionStore for Operator {
                 .with("since", since);
             let read = |row: &SqliteRow| {
                 let (seq, is_last): (i64, bool) = (row.try_get("seq")?, row.try_get("is_last")?);
-                let cursor = PageCursor {
-                    seq,
-                    ..PageCursor::default()
-                };
+                let cursor = PageCursor::of_event(seq);
                 Ok((summary(row)?, is_last.then(|| cursor.text(SCAN))))
             };
             let found = self
