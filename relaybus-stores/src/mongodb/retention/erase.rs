@@ -10,18 +10,18 @@
 //! is `false`), a dead letter that is requeued meanwhile can therefore lose its payload. The result is the same as for
 //! a requeue just after the erasure.
 
-use std::collections::{BTreeMap, HashSet};
+use std::collections::HashSet;
 
-use mongodb::bson::{Bson, doc};
+use mongodb::bson::doc;
 use relaybus::Result;
 use relaybus::event::EventId;
 use relaybus::store::operate::Page;
 use relaybus::store::{ERASED_HEADERS, ERASED_PAYLOAD, EraseRequest};
 
 use super::Retention;
-use super::purge::separate_ids;
+use super::purge::{separate_ids, unchanged};
 use crate::mongodb::connection::commands::rows;
-use crate::mongodb::encoding::documents::{Row, event_id, long};
+use crate::mongodb::encoding::documents::{Row, event_id};
 
 const ERASING: &str = "erase payloads";
 /// The number of events that are examined per page when listing those whose payload has not been erased.
@@ -44,22 +44,11 @@ impl Retention {
             .filter(needs_payload)
             .map(|row| row.event_id)
             .collect();
-        let mut groups: BTreeMap<(usize, Option<i64>), Vec<Bson>> = BTreeMap::new();
-        for event in events
-            .into_iter()
-            .filter(|event| !needed.contains(&event.event_id))
-        {
-            groups
-                .entry((event.handlers.len(), event.hand_overs))
-                .or_default()
-                .push(event.id);
-        }
-        let changes = groups.into_iter().map(|((count, hand_overs), ids)| {
-            let unchanged = doc! {
-                "_id": { "$in": ids }, "hs": { "$size": long(count) }, "g": hand_overs, "l": null, "hd": { "$ne": ERASED_HEADERS },
-            };
+        events.retain(|event| !needed.contains(&event.event_id));
+        let changes = unchanged(events).map(|mut filter| {
+            filter.extend(doc! { "l": null, "hd": { "$ne": ERASED_HEADERS } });
             let erase = doc! { "$set": { "p": ERASED_PAYLOAD, "hd": ERASED_HEADERS }, "$unset": { "q": 1, "tn": 1 } };
-            (unchanged, erase)
+            (filter, erase)
         });
         Ok(commands.update(changes.collect()).await? as u64)
     }

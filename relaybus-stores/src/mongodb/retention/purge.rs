@@ -16,7 +16,7 @@
 use std::collections::{BTreeMap, HashSet};
 use std::time::Duration;
 
-use mongodb::bson::{Bson, doc};
+use mongodb::bson::{Bson, Document, doc};
 use relaybus::store::{PurgeRequest, Purged, StoreTransaction};
 use relaybus::{Result, clock::Timestamp};
 
@@ -174,22 +174,27 @@ impl Retention {
         for ids in id_parts(separate.iter().map(|row| row.id.clone()).collect()) {
             deletes.push(doc! { "_id": { "$in": ids }, "z": { "$lt": cutoff.as_micros() } });
         }
-        let mut by_handlers = BTreeMap::<_, Vec<Bson>>::new();
-        for event in events {
-            by_handlers
-                .entry((event.handlers.len(), event.hand_overs))
-                .or_default()
-                .push(event.id);
-        }
         let old = doc! { "$lt": cutoff.before(COMPLETION_SLACK).as_micros() };
-        for ((count, hand_overs), ids) in by_handlers {
-            deletes
-                .push(doc! { "_id": { "$in": ids }, "at": &old, "hs": { "$size": long(count) }, "g": hand_overs });
+        for mut filter in unchanged(events) {
+            filter.insert("at", &old);
+            deletes.push(filter);
         }
         let deleted = commands.delete(deletes).await?;
         purged.events = deleted.saturating_sub(separate.len()) as u64;
         Ok(())
     }
+}
+
+/// Returns filters that match these events, unless one has gained a handler or had a hand-over since it was read.
+pub(super) fn unchanged(events: Vec<Row>) -> impl Iterator<Item = Document> {
+    let mut groups: BTreeMap<(usize, Option<i64>), Vec<Bson>> = BTreeMap::new();
+    for event in events {
+        let version = (event.handlers.len(), event.hand_overs);
+        groups.entry(version).or_default().push(event.id);
+    }
+    groups.into_iter().map(|((count, hand_overs), ids)| {
+        doc! { "_id": { "$in": ids }, "hs": { "$size": long(count) }, "g": hand_overs }
+    })
 }
 
 pub(crate) fn separate_ids(event: &Row) -> Vec<Bson> {
