@@ -11,7 +11,7 @@ use super::state::{Delivery, EventRow, Place, State, Status};
 use crate::envelope::{Envelope, RawPayload};
 use crate::store::{
     DeliveryId, DeliveryPage, DeliveryQuery, DeliveryRecord, DeliveryStatus, EventPage, EventQuery,
-    LeaseToken, MAX_PAGE, PurgeRequest, Purged,
+    MAX_PAGE, PurgeRequest, Purged,
 };
 
 impl State {
@@ -102,12 +102,7 @@ impl State {
         let (ended_at, token) = match delivery.status {
             Status::Pending => (None, None),
             Status::Processing { session } => {
-                let token = LeaseToken {
-                    lane: row.lane,
-                    epoch: session,
-                    claims: delivery.claims,
-                };
-                (None, Some(token.to_string()))
+                (None, Some(row.token(delivery, session).to_string()))
             }
             Status::Completed { at } | Status::Dead { at, .. } => (Some(at), None),
         };

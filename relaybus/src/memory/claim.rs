@@ -12,7 +12,7 @@ use super::state::{Place, State, Status};
 use crate::clock::Timestamp;
 use crate::event::{Priority, Scheduling};
 use crate::store::queues::{QueueClaim, QueueEntry, QueueSearch};
-use crate::store::{ClaimRequest, Claimed, Lease, LeaseToken, Run};
+use crate::store::{ClaimRequest, Claimed, Lease, Run};
 
 /// A handler of a claim: its queue, how many runs may still be taken from it, and its next
 /// delivery if it is due.
@@ -226,11 +226,7 @@ impl State {
     fn hold(&mut self, session: i64, place: Place) -> Option<Claimed> {
         let (row, delivery) = self.delivery(place)?;
         let event = row.event.clone();
-        let token = LeaseToken {
-            lane: row.lane,
-            epoch: session,
-            claims: delivery.claims,
-        };
+        let token = row.token(delivery, session);
         let handler = self.queues[place.queue].handler.clone();
         let lease = Lease::new(
             event.id.clone(),

@@ -20,26 +20,18 @@ impl State {
         };
         let mut erased = 0;
         for id in request.events {
-            if let Some(row) = self
-                .ids
-                .get(id)
-                .and_then(|position| self.events.get_mut(position))
-                && row.event.headers.as_json() != ERASED_HEADERS
-                && !row
-                    .deliveries
-                    .iter()
-                    .any(|delivery| needs_payload(delivery.status))
+            let Some(row) = self.ids.get(id).and_then(|at| self.events.get_mut(at)) else {
+                continue;
+            };
+            if row.event.headers.as_json() != ERASED_HEADERS
+                && !row.deliveries.iter().any(|one| needs_payload(one.status))
             {
                 let event = Arc::make_mut(&mut row.event);
                 event.payload = RawPayload::stored(ERASED_PAYLOAD);
                 event.headers = Headers::stored(ERASED_HEADERS.to_owned());
                 erased += 1;
             }
-            let row = self
-                .ids
-                .get(id)
-                .and_then(|position| self.events.get_mut(position));
-            if let Some(row) = row.filter(|row| request.clears_errors && is_erased(&row.event)) {
+            if request.clears_errors && is_erased(&row.event) {
                 for delivery in &mut row.deliveries {
                     (delivery.last_error, delivery.failures) = Default::default();
                 }

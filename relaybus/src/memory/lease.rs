@@ -17,9 +17,7 @@
 
 use super::state::{Place, SessionRow, State, Status};
 use crate::clock::Timestamp;
-use crate::store::{
-    AfterCrash, Lease, LeaseState, LeaseToken, SessionRequest, Settled, TurnRequest,
-};
+use crate::store::{AfterCrash, Lease, LeaseState, SessionRequest, Settled, TurnRequest};
 
 impl State {
     pub(super) fn open_session(
@@ -68,19 +66,10 @@ impl State {
         }
         match delivery.status {
             Status::Completed { .. } => Err(Settled::Gone),
-            Status::Pending | Status::Dead { .. } => Err(Settled::Lost),
-            Status::Processing { session } => {
-                let token = LeaseToken {
-                    lane: row.lane,
-                    epoch: session,
-                    claims: delivery.claims,
-                };
-                if token == lease.token {
-                    Ok(place)
-                } else {
-                    Err(Settled::Lost)
-                }
+            Status::Processing { session } if row.token(delivery, session) == lease.token => {
+                Ok(place)
             }
+            Status::Pending | Status::Processing { .. } | Status::Dead { .. } => Err(Settled::Lost),
         }
     }
 

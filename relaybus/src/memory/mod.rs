@@ -216,15 +216,8 @@ impl Shared {
     }
 }
 
-impl fmt::Debug for Shared {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("Shared")
-    }
-}
-
 /// A dispatcher's session with a [`MemoryStore`]. Dropping the session without closing it simulates a crash: its
 /// deliveries stay claimed until its lease expires.
-#[derive(Debug)]
 struct MemorySession {
     shared: Arc<Shared>,
     id: i64,

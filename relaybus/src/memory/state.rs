@@ -19,7 +19,7 @@ use crate::handler_id::HandlerId;
 use crate::store::operate::{ErrorId, Failure, Pause, PauseTarget, Record, ReportKind};
 use crate::store::queues::QueueId;
 use crate::store::subscriptions::Subscription;
-use crate::store::{AfterCrash, PauseSet, RateLimits, StateKind, lane_of};
+use crate::store::{AfterCrash, LeaseToken, PauseSet, RateLimits, StateKind, lane_of};
 
 /// Where a delivery is: the queue of its handler and the position of its event.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
@@ -93,6 +93,15 @@ impl EventRow {
         self.deliveries
             .iter()
             .find(|delivery| delivery.queue == queue)
+    }
+
+    /// The fencing token with which `session` holds `delivery`.
+    pub(super) fn token(&self, delivery: &Delivery, session: i64) -> LeaseToken {
+        LeaseToken {
+            lane: self.lane,
+            epoch: session,
+            claims: delivery.claims,
+        }
     }
 }
 

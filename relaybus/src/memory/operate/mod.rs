@@ -133,7 +133,11 @@ impl AdminStore for MemoryParts {
     }
 
     fn step<'a>(&'a self, step: &'a Step) -> Answer<'a, Record> {
-        self.apply_step(step)
+        Box::pin(async move {
+            let record: Record = self.shared.lock().step(step);
+            self.shared.watchers.wake();
+            Ok(record)
+        })
     }
 
     fn unfinished_records(&self) -> Answer<'_, Vec<Record>> {

@@ -3,29 +3,18 @@
 use crate::clock::Timestamp;
 use crate::event::EventId;
 use crate::handler_id::HandlerId;
-use crate::memory::MemoryParts;
 use crate::memory::admin::public_status;
 use crate::memory::state::{Place, State, Status};
 use crate::store::operate::{
-    Answer, Change, Delivery, DeliveryOutcome, ErrorId, Pause, PauseTarget, Record, Step,
+    Change, Delivery, DeliveryOutcome, ErrorId, Pause, PauseTarget, Record, Step,
 };
 use crate::store::{DeliveryId, DeliveryStatus, is_erased};
 
 /// Whether a change found its row.
 type Hit = Option<()>;
 
-impl MemoryParts {
-    pub(in crate::memory) fn apply_step<'a>(&'a self, step: &'a Step) -> Answer<'a, Record> {
-        Box::pin(async move {
-            let record: Record = self.shared.lock().step(step);
-            self.shared.watchers.wake();
-            Ok(record)
-        })
-    }
-}
-
 impl State {
-    fn step(&mut self, step: &Step) -> Record {
+    pub(super) fn step(&mut self, step: &Step) -> Record {
         if !step.is_recorded() {
             self.apply(step);
             return Record::default();
