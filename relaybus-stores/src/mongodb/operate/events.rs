@@ -1,6 +1,6 @@
 //! Admin queries for events: by id, by id prefix, or newest first.
 
-use mongodb::bson::{Bson, Document, RawDocumentBuf, doc};
+use mongodb::bson::{Document, RawDocumentBuf, doc};
 use relaybus::Result;
 use relaybus::event::{EventId, OrderingKey};
 use relaybus::store::operate::{
@@ -10,7 +10,7 @@ use relaybus::store::operate::{
 use super::Operator;
 use super::cursor::IndexRange;
 use crate::ids::{uuid_bytes, uuid_text};
-use crate::mongodb::connection::commands::{id_parts, rows};
+use crate::mongodb::connection::commands::{Query, id_parts, rows};
 use crate::mongodb::encoding::documents::{Row, event_id, long, number_at};
 
 /// The number of `char::MAX` characters that are appended to a prefix to form the upper bound of a prefix search. No
@@ -23,33 +23,21 @@ impl Operator {
         search: EventSearch<'_>,
         limit: usize,
     ) -> Result<Page<StoredEvent>> {
-        let mut commands = self.admin_commands();
-        let (mut found, next) = match search {
+        let page = |mut found: Vec<Row>, next: Option<String>| {
+            let events = found.iter_mut().filter_map(stored_event);
+            let items = events.take(limit).collect();
+            Page { items, next }
+        };
+        let of_ids = |ids: Document| self.db.connections.query(doc! { "_id": ids });
+        let shape: Document = without_large_bodies(limit);
+        let queries: Vec<Query<'_>> = match search {
             EventSearch::Ids(ids) => {
-                let of_part = |part: Vec<Bson>| {
-                    let query = self.db.connections.query(doc! { "_id": { "$in": part } });
-                    query.then(without_large_bodies(limit))
-                };
-                let parts = id_parts(ids.iter().map(event_id).collect());
-                (
-                    rows(
-                        commands
-                            .fetch(parts.into_iter().map(of_part).collect())
-                            .await?,
-                    )?,
-                    None,
-                )
+                let parts = id_parts(ids.iter().map(event_id).collect()).into_iter();
+                parts.map(|part| of_ids(doc! { "$in": part })).collect()
             }
             EventSearch::Prefix(prefix) => {
-                let first = |ids| {
-                    self.db
-                        .connections
-                        .query(doc! { "_id": ids })
-                        .top(limit.max(1), doc! { "_id": 1 })
-                        .then(without_large_bodies(limit))
-                };
-                let queries = beginning_with(prefix).into_iter().map(first).collect();
-                (rows(commands.fetch(queries).await?)?, None)
+                let first = |ids| of_ids(ids).top(limit.max(1), doc! { "_id": 1 });
+                beginning_with(prefix).into_iter().map(first).collect()
             }
             EventSearch::Newest(after) => {
                 let newest = IndexRange {
@@ -58,18 +46,13 @@ impl Operator {
                     order: &["at", "n"],
                     direction: -1,
                 };
-                let page = self
-                    .page_of(vec![newest], without_large_bodies(limit), after, limit)
-                    .await?;
-                (page.items, page.next)
+                let Page { items, next } = self.page_of(vec![newest], shape, after, limit).await?;
+                return Ok(page(items, next));
             }
         };
-        let items = found
-            .iter_mut()
-            .filter_map(stored_event)
-            .take(limit)
-            .collect();
-        Ok(Page { items, next })
+        let shaped = queries.into_iter().map(|query| query.then(shape.clone()));
+        let found = self.admin_commands().fetch(shaped.collect()).await?;
+        Ok(page(rows(found)?, None))
     }
 
     /// The cursor is the time and position of the window's last event. Two events can share those, so a window includes all

@@ -139,13 +139,11 @@ impl Operator {
 
     /// Returns a command sender with a suitable timeout for this kind of count, and the number at which counting stops.
     fn counting(&self, counting: Counting) -> (Commands<'_>, u64) {
-        match counting {
-            Counting::Bounded | Counting::Any => (self.admin_commands(), counting.limit()),
-            Counting::Exact => (
-                self.admin_commands().with_timeout(EXACT_COUNT_TIMEOUT),
-                u64::MAX,
-            ),
+        let mut commands = self.admin_commands();
+        if counting == Counting::Exact {
+            commands = commands.with_timeout(EXACT_COUNT_TIMEOUT);
         }
+        (commands, counting.limit())
     }
 }
 
