@@ -128,14 +128,7 @@ impl Default for MemoryStore {
         let all = Arc::new(MemoryParts {
             shared: Arc::clone(&shared),
         });
-        let parts = Parts::new(
-            all.clone(),
-            all.clone(),
-            all.clone(),
-            all.clone(),
-            all.clone(),
-            all,
-        );
+        let parts = Parts::new(all.clone(), all.clone(), all);
         Self { shared, parts }
     }
 }
@@ -223,15 +216,8 @@ impl Shared {
     }
 }
 
-impl fmt::Debug for Shared {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("Shared")
-    }
-}
-
 /// A dispatcher's session with a [`MemoryStore`]. Dropping the session without closing it simulates a crash: its
 /// deliveries stay claimed until its lease expires.
-#[derive(Debug)]
 struct MemorySession {
     shared: Arc<Shared>,
     id: i64,
@@ -313,6 +299,7 @@ impl Backend for MemoryParts {
             concurrent_writers: true,
             reports_commits: true,
             scheduling: true,
+            lists_newest_first: true,
             timers: self.shared.timers.get().is_some(),
             ..Capabilities::none()
         }

@@ -139,13 +139,11 @@ impl Operator {
 
     /// Returns a command sender with a suitable timeout for this kind of count, and the number at which counting stops.
     fn counting(&self, counting: Counting) -> (Commands<'_>, u64) {
-        match counting {
-            Counting::Bounded | Counting::Any => (self.admin_commands(), counting.limit()),
-            Counting::Exact => (
-                self.admin_commands().with_timeout(EXACT_COUNT_TIMEOUT),
-                u64::MAX,
-            ),
+        let mut commands = self.admin_commands();
+        if counting == Counting::Exact {
+            commands = commands.with_timeout(EXACT_COUNT_TIMEOUT);
         }
+        (commands, counting.limit())
     }
 }
 
@@ -209,16 +207,8 @@ impl AdminStore for Operator {
         })
     }
 
-    fn lists_newest_first(&self) -> bool {
-        true
-    }
-
     fn step<'a>(&'a self, step: &'a Step) -> Answer<'a, Record> {
         Box::pin(self.apply_step(step))
-    }
-
-    fn purge_slack(&self) -> Duration {
-        super::retention::purge::COMPLETION_SLACK
     }
 
     fn put_reports<'a>(&'a self, reports: &'a [Report], existing: Existing) -> Answer<'a, ()> {

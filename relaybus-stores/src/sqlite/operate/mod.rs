@@ -48,7 +48,6 @@ mod subscriptions;
 
 use std::ops::Range;
 use std::sync::Arc;
-use std::time::Duration;
 
 use relaybus::Result;
 use relaybus::clock::Timestamp;
@@ -56,8 +55,8 @@ use relaybus::event::{EventId, OrderingKey};
 use relaybus::registry::HandlerId;
 use relaybus::store::operate::{
     AdminStore, Answer, Chain, Count, Counting, DatabaseProblem, DeadGroup, DeadRange, Delivery,
-    DeliveryFacts, EventSearch, Existing, Listing, Located, Page, Pause, Queue, Record, Report,
-    ReportKind, Session, Sought, Step, StoredEvent, Waiters,
+    DeliveryFacts, EventSearch, Existing, Listing, Page, Pause, Queue, Record, Report, ReportKind,
+    Session, Sought, Step, StoredEvent, Waiters,
 };
 use relaybus::store::{DeliveryId, DeliveryPage, DeliveryQuery, EventPage, EventQuery, RateLimit};
 use sqlx::SqlitePool;
@@ -130,7 +129,6 @@ impl AdminStore for Operator {
         fn list_events(query: &'a EventQuery) -> EventPage = Self::events_page;
         fn page(listing: &'a Listing, after: Option<&'a str>, limit: usize)
             -> Page<Delivery> = page::page;
-        fn locate(event: &'a EventId) -> Option<Located> = locate::locate;
         fn locate_deliveries(ids: &'a [DeliveryId]) -> Vec<Delivery> = locate::deliveries;
         fn delivery_facts(sought: &'a [Sought]) -> Vec<DeliveryFacts> = locate::facts;
         fn chain(delivery: &'a Delivery) -> Option<Chain> = locate::chain;
@@ -144,7 +142,7 @@ impl AdminStore for Operator {
         fn sessions(now: Timestamp, steady: Timestamp) -> Vec<Session> = sessions::sessions;
         fn pauses() -> Vec<Pause> = pauses::pauses;
         fn rate_limits() -> Vec<RateLimit> = Self::list_rate_limits;
-        fn database_problems(now: Timestamp) -> Vec<DatabaseProblem> = database_problems::list;
+        fn database_problems(now: Timestamp) -> Vec<DatabaseProblem> = database_problems::large_log;
         fn held_locks(now: Timestamp)
             -> Vec<(Waiters, DatabaseProblem)> = database_problems::held_locks;
         fn step(step: &'a Step) -> Record = step::apply;
@@ -170,14 +168,6 @@ impl AdminStore for Operator {
             |_| Ok(()),
         );
         Box::pin(async move { Ok(!found.await?.is_empty()) })
-    }
-
-    fn lists_newest_first(&self) -> bool {
-        true
-    }
-
-    fn purge_slack(&self) -> Duration {
-        crate::sqlite::retention::purge::SLACK
     }
 
     fn delete_reports<'a>(

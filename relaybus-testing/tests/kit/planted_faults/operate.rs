@@ -22,10 +22,6 @@ impl AdminStore for Mutant {
         self.inner.parts().admin.description()
     }
 
-    fn lists_newest_first(&self) -> bool {
-        self.inner.parts().admin.lists_newest_first()
-    }
-
     fn ids_of_key<'a>(
         &'a self,
         key: &'a OrderingKey,
@@ -177,6 +173,10 @@ impl AdminStore for Mutant {
             }
             Ok(located)
         })
+    }
+
+    fn locate_deliveries<'a>(&'a self, ids: &'a [DeliveryId]) -> Answer<'a, Vec<Delivery>> {
+        self.inner.parts().admin.locate_deliveries(ids)
     }
 
     fn chain<'a>(&'a self, delivery: &'a Delivery) -> Answer<'a, Option<Chain>> {
