@@ -10,18 +10,16 @@
 
 use std::collections::BTreeSet;
 use std::ops::{Deref, DerefMut};
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::Mutex;
+
+use crate::background::lock;
 
 static ADDRESSES: Mutex<BTreeSet<usize>> = Mutex::new(BTreeSet::new());
 
 /// Whether `connection` belongs to a transaction that a store has opened, rather than one that the application began
 /// itself. The connection's type does not show that, so the stores register their connections by address.
 pub(crate) fn is_store_transaction<C: ?Sized>(connection: &C) -> bool {
-    addresses().contains(&std::ptr::from_ref(connection).addr())
-}
-
-fn addresses() -> MutexGuard<'static, BTreeSet<usize>> {
-    ADDRESSES.lock().unwrap_or_else(PoisonError::into_inner)
+    lock(&ADDRESSES).contains(&std::ptr::from_ref(connection).addr())
 }
 
 /// Wraps a transaction that a store has opened, and registers its connection's address until it is dropped.
@@ -38,7 +36,7 @@ impl<T> Registered<T> {
     pub(crate) fn new<C>(transaction: T, connection: fn(&T) -> &C) -> Self {
         let transaction: Box<T> = Box::new(transaction);
         let address: usize = std::ptr::from_ref(connection(&transaction)).addr();
-        addresses().insert(address);
+        lock(&ADDRESSES).insert(address);
         Self {
             _entry: Entry(address),
             transaction,
@@ -71,6 +69,6 @@ struct Entry(usize);
 
 impl Drop for Entry {
     fn drop(&mut self) {
-        addresses().remove(&self.0);
+        lock(&ADDRESSES).remove(&self.0);
     }
 }

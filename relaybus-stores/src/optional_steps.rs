@@ -1,6 +1,6 @@
 //! Runs the steps of `setup` that the code can work without, such as index builds, in the background.
 
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Mutex, MutexGuard};
 use std::time::Duration;
 
 use relaybus::__private::Escaped;
@@ -9,7 +9,7 @@ use relaybus::observe::ErrorInfo;
 use relaybus::store::operate::DatabaseProblem;
 use tokio::sync::oneshot;
 
-use crate::background::{AbortOnDrop, spawn, timeout};
+use crate::background::{AbortOnDrop, lock, spawn, timeout};
 
 /// How long `setup` waits for the optional upgrade steps, such as index builds, before it leaves them to run in the
 /// background. On a small store they finish within this time, so the upgrade is complete even if the process exits soon
@@ -63,7 +63,7 @@ impl OptionalSteps {
     }
 
     fn task(&self) -> MutexGuard<'_, Option<AbortOnDrop>> {
-        let mut task = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut task = lock(&self.0);
         task.take_if(|task| task.is_finished());
         task
     }

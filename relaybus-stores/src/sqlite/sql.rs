@@ -5,10 +5,11 @@
 //! serve every batch size.
 
 use std::collections::HashMap;
-use std::sync::{Mutex, PoisonError};
+use std::sync::Mutex;
 
 use smallvec::SmallVec;
 
+use crate::background::lock;
 use crate::queue_sql;
 use crate::statements::{Statement, Templates, statements};
 
@@ -288,7 +289,7 @@ impl Sql {
     /// Builds a statement from the SQL template `name`. `parts` says how many times to include each optional or
     /// repeated section. The statement is generated at first use, and then cached.
     pub(super) fn variant(&self, name: &'static str, parts: &[Part]) -> Statement {
-        let mut variant = self.variant.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut variant = lock(&self.variant);
         let make = || self.texts.statement(name, parts);
         let key = (name, SmallVec::from(parts));
         variant.entry(key).or_insert_with(make).clone()

@@ -3,9 +3,11 @@
 //! An application can rotate passwords and tokens at runtime with the pool's `set_connect_options`. If the store
 //! kept the options from startup, it could not replace a lost connection after a rotation.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 
 use sqlx::postgres::{PgConnectOptions, PgPool};
+
+use crate::background::lock;
 
 /// Provides the pool's current connect options, including the credentials. Clones share their state.
 #[derive(Clone)]
@@ -39,7 +41,7 @@ impl CurrentOptions {
     /// the old options.
     pub(crate) fn if_changed(&self, take: impl FnOnce(PgConnectOptions)) {
         let now = self.pool.connect_options();
-        let mut last = self.last.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut last = lock(&self.last);
         if !last.as_ref().is_some_and(|last| Arc::ptr_eq(last, &now)) {
             take(now.as_ref().clone());
             *last = Some(now);

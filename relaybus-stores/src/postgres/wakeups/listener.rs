@@ -7,7 +7,7 @@
 //! A pooler in transaction mode delivers no notifications, but those sent through it reach direct listeners. Behind such a
 //! pooler, the store therefore listens only on its `listen_url`.
 
-use std::sync::{Arc, MutexGuard, Weak};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use relaybus::Result;
@@ -17,7 +17,7 @@ use sqlx::{ConnectOptions, Executor, Row};
 
 use super::Wakeups;
 use super::liveness_lock::lock_key;
-use crate::postgres::background::{AbortOnDrop, SERVER_TIMEOUT, lock, sleep, spawn, timeout};
+use crate::postgres::background::{SERVER_TIMEOUT, lock, sleep, spawn, timeout};
 use crate::postgres::error::sqlstate;
 use crate::waking::WakeTargets;
 
@@ -46,8 +46,7 @@ pub(crate) async fn watch(wakeups: &Arc<Wakeups>, wake: WakeUp) -> Result<WatchG
 /// The task runs until the store closes. Only a wrong `listen_url` is an error.
 pub(crate) async fn start_listening(wakeups: &Arc<Wakeups>) -> Result {
     let _one = wakeups.starting.lock().await;
-    if wakeups
-        .listen_task()
+    if lock(&wakeups.listen_task)
         .as_ref()
         .is_some_and(|listen_task| !listen_task.is_finished())
     {
@@ -57,7 +56,7 @@ pub(crate) async fn start_listening(wakeups: &Arc<Wakeups>) -> Result {
         Some(url) => url.listen(wakeups).await?,
         None => wakeups.listen().await,
     };
-    *wakeups.listen_task() = Some(spawn(listen_loop(
+    *lock(&wakeups.listen_task) = Some(spawn(listen_loop(
         ListenGuard(Arc::downgrade(wakeups)),
         first,
     )));
@@ -147,10 +146,6 @@ async fn listen_loop(wakeups: ListenGuard, first: Option<PgListener>) {
 }
 
 impl Wakeups {
-    pub(super) fn listen_task(&self) -> MutexGuard<'_, Option<AbortOnDrop>> {
-        lock(&self.listen_task)
-    }
-
     /// Whether a connection can be opened. This connects directly, because a sqlx pool would retry and hide the error
     /// that shows that the server is restarting.
     async fn is_server_up(&self) -> bool {

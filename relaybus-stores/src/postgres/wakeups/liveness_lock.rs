@@ -36,14 +36,14 @@
 //! lock.
 
 use std::collections::HashMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::Mutex;
 use std::time::{Duration, Instant};
 
 use relaybus::store::{ALARM_TIME, LeaseAlarm};
 use sqlx::postgres::PgListener;
 use sqlx::{AssertSqlSafe, Executor, Row};
 
-use crate::postgres::background::{elapsed_since, instant};
+use crate::postgres::background::{elapsed_since, instant, lock};
 use crate::postgres::encoding::args::Time;
 use crate::statements::Statement;
 
@@ -75,43 +75,39 @@ struct LockState {
 }
 
 impl LivenessLock {
-    fn lock(&self) -> MutexGuard<'_, LockState> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// The lock that this process currently holds, if any. Its sessions write the lock's key to their rows.
     pub(crate) fn identity(&self) -> Option<LockIdentity> {
-        self.lock().identity
+        lock(&self.0).identity
     }
 
     /// Registers a session's alarm, which warns its dispatcher of a possible takeover when the liveness lock is lost. A
     /// session must call this before it reads the current lock (`identity`) and writes the lock's key to its row.
     /// Otherwise the lock could be lost in between without ringing the session's alarm.
     pub(crate) fn add(&self, alarm: LeaseAlarm) {
-        let mut state = self.lock();
+        let mut state = lock(&self.0);
         state.alarms.retain(LeaseAlarm::is_heard);
         state.alarms.push(alarm);
     }
 
     pub(crate) fn opened(&self) {
-        self.lock().sessions += 1;
+        lock(&self.0).sessions += 1;
     }
 
     pub(crate) fn closed(&self) {
-        let mut state = self.lock();
+        let mut state = lock(&self.0);
         state.sessions = state.sessions.saturating_sub(1);
     }
 
     /// Whether the lock must be kept, because a session is still open and its handlers may be running.
     pub(crate) fn is_needed(&self) -> bool {
-        self.lock().sessions > 0
+        lock(&self.0).sessions > 0
     }
 
     /// Records a newly acquired liveness lock. If the server has restarted since the previous lock, tells the
     /// dispatchers that the loss of that lock was harmless (`calm`), because other workers take over no session for a
     /// lock from before a restart.
     pub(crate) fn acquired(&self, identity: LockIdentity) {
-        let mut state = self.lock();
+        let mut state = lock(&self.0);
         let previous = state.start.replace(identity.start);
         let restarted = previous.is_some_and(|start| start != identity.start);
         state.identity = Some(identity);
@@ -123,7 +119,7 @@ impl LivenessLock {
     /// Records that the connection with the liveness lock was lost, and warns every session's dispatcher that other
     /// workers may take over its deliveries.
     pub(crate) fn lost(&self) {
-        let mut state = self.lock();
+        let mut state = lock(&self.0);
         if state.identity.take().is_some() {
             state.alarms.iter().for_each(LeaseAlarm::ring);
         }
@@ -132,7 +128,7 @@ impl LivenessLock {
     /// Tells the dispatchers that losing the liveness lock was harmless, so that they need not cancel their handlers.
     /// The server has reported that it is starting up or shutting down, and a restart causes no takeover.
     pub(crate) fn note_restart(&self) {
-        self.lock().alarms.iter().for_each(LeaseAlarm::calm);
+        lock(&self.0).alarms.iter().for_each(LeaseAlarm::calm);
     }
 }
 

@@ -28,7 +28,7 @@ mod repeats;
 
 use std::hash::{BuildHasher as _, RandomState};
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use sqlx::postgres::{PgConnectOptions, PgConnection};
@@ -83,12 +83,6 @@ struct Pending {
     /// The handlers and lanes of events that were published in transactions of the application without a `NOTIFY`. The
     /// store cannot see when those transactions commit, so it notifies for them repeatedly.
     uncommitted: WakeTargets,
-}
-
-impl Remote {
-    fn pending(&self) -> MutexGuard<'_, Pending> {
-        lock(&self.sending.pending)
-    }
 }
 
 impl std::fmt::Debug for Wakeups {
@@ -185,7 +179,7 @@ impl Wakeups {
             && !targets.is_empty()
             && remote.has_committed.load(Ordering::SeqCst)
         {
-            remote.pending().committed.add(targets);
+            lock(&remote.sending.pending).committed.add(targets);
             Self::wake_sender(remote);
         }
     }
@@ -210,7 +204,7 @@ impl Wakeups {
     pub(super) fn repeat(&self, targets: &WakeTargets) {
         if let Some(remote) = &self.remote {
             lock(&remote.allowance).rejected(instant());
-            remote.pending().uncommitted.add(targets);
+            lock(&remote.sending.pending).uncommitted.add(targets);
             Self::wake_sender(remote);
         }
     }
@@ -224,7 +218,7 @@ impl Wakeups {
     /// has not been closed, because it holds the liveness lock and the session's handlers may still be running.
     pub(super) fn close(&self) {
         if !self.liveness_lock.is_needed() {
-            *self.listen_task() = None;
+            *lock(&self.listen_task) = None;
         }
         if let Some(remote) = &self.remote {
             *lock(&remote.sender) = None;

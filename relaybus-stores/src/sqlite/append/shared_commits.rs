@@ -14,7 +14,7 @@
 //! | A queued publisher is cancelled | Its batch is left out, unless a leader has already taken it. |
 //! | The leader is cancelled | A spawned task finishes the transaction, and reports the results. |
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 
 use futures_util::future::{Either, select};
 use relaybus::Result;
@@ -22,6 +22,7 @@ use relaybus::store::{AppendBatch, Appended};
 use tokio::sync::oneshot;
 
 use super::{Publisher, STORING, call_of, chunks, is_large};
+use crate::background::lock;
 use crate::sqlite::connection::call::{Call, Outcome};
 use crate::sqlite::connection::fair_lock::Role;
 use crate::sqlite::connection::writer::{FinishOnDrop, Writer};
@@ -96,7 +97,7 @@ impl Publisher {
         reject_nested_write(connections.database())?;
         let _place = connections.gate().place();
         let (outcomes, mut written) = oneshot::channel();
-        shared.queue().push(Queued { write, outcomes });
+        lock(&shared.queue).push(Queued { write, outcomes });
         loop {
             let turn = std::pin::pin!(Arc::clone(&shared.leader).lock_owned());
             let leading = match select(&mut written, turn).await {
@@ -114,7 +115,7 @@ impl Publisher {
 
     async fn write_queued(&self) {
         let group: Vec<Queued> = {
-            let mut queue = self.shared_commits.queue();
+            let mut queue = lock(&self.shared_commits.queue);
             queue.retain(|queued| !queued.outcomes.is_closed());
             let count: usize = queue.len().min(MAX_BATCHES);
             queue.drain(..count).collect()
@@ -146,11 +147,5 @@ impl Publisher {
             .sql
             .variant("put_timer", &[begin, ("alone", 1), commit]);
         Call::new(&statement, binds)
-    }
-}
-
-impl SharedCommits {
-    fn queue(&self) -> std::sync::MutexGuard<'_, Vec<Queued>> {
-        self.queue.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -16,11 +16,11 @@
 //! running that has published through one. If the application's pool is in another container, the worker learns of it
 //! only in the second way.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use super::neighbours::Neighbours;
-use crate::background::{elapsed_since, instant, sleep};
+use crate::background::{elapsed_since, instant, lock, sleep};
 
 const MIN_BREAK: Duration = Duration::from_millis(110);
 const MAX_BREAK: Duration = Duration::from_millis(330);
@@ -71,14 +71,14 @@ impl Breaks {
     /// Records that a writer of this process wants the write lock, which ends a period in which the lock was free.
     /// Other connections could write during that period, so half of its length is deducted from `owed`.
     pub(crate) fn wanted(&self) {
-        let mut account = self.account();
+        let mut account = lock(&self.account);
         let since: Instant = std::mem::replace(&mut account.free_since, instant());
         account.owed = account.owed.saturating_sub(elapsed_since(since) / 2);
     }
 
     /// Records that the write lock is free again after a worker held it for `held`, and adds a share of that to `owed`.
     pub(crate) fn released(&self, held: Duration) {
-        let mut account = self.account();
+        let mut account = lock(&self.account);
         let share: Duration = held / if account.was_used { 2 } else { 5 };
         account.owed = MAX_BREAK.min(account.owed + share);
         account.was_long |= held >= LONG_HOLD;
@@ -87,16 +87,17 @@ impl Breaks {
 
     /// Takes a break if `owed` has reached [`MIN_BREAK`] and the file has a connection that no store has opened.
     pub(crate) async fn take(&self) {
-        let owed: Duration = self.account().owed;
+        let owed: Duration = lock(&self.account).owed;
         if owed >= MIN_BREAK {
-            let was_long: bool = std::mem::take(&mut self.account().was_long);
+            let was_long: bool = std::mem::take(&mut lock(&self.account).was_long);
             if let Some(search) = self.neighbours.search().filter(|_| was_long) {
                 drop(search.await);
             }
             if self.neighbours.has_others() {
-                let (number, written_at) = (self.account().taken, self.neighbours.written_at());
+                let (number, written_at) =
+                    (lock(&self.account).taken, self.neighbours.written_at());
                 sleep(owed).await;
-                let mut account = self.account();
+                let mut account = lock(&self.account);
                 // Several writers can sleep through the same break. Only the first to wake counts the break and resets
                 // `owed`.
                 if account.taken == number {
@@ -106,9 +107,5 @@ impl Breaks {
                 }
             }
         }
-    }
-
-    fn account(&self) -> MutexGuard<'_, Account> {
-        self.account.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

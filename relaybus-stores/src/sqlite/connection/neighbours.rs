@@ -9,13 +9,13 @@
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant, SystemTime};
 
 use tokio::task::JoinHandle;
 
 use super::files::{beside, identity, open_lock_file, thread_name};
-use crate::background::{elapsed_since, instant, spawn_blocking};
+use crate::background::{elapsed_since, instant, lock, spawn_blocking};
 use crate::machine::IS_LINUX;
 
 /// The offset of the byte in SQLite's `-shm` file that a connection locks while it holds the write lock.
@@ -62,10 +62,7 @@ impl Neighbours {
     /// Starts a background search for connections to the file that no store has opened, such as the application's pool,
     /// unless one started within [`SEARCH_INTERVAL`]. Linux only.
     pub(crate) fn search(self: &Arc<Self>) -> Option<JoinHandle<()>> {
-        let mut searched_at = self
-            .searched_at
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner);
+        let mut searched_at = lock(&self.searched_at);
         if !IS_LINUX || searched_at.is_some_and(|at| elapsed_since(at) < SEARCH_INTERVAL) {
             return None;
         }
@@ -81,7 +78,7 @@ impl Neighbours {
     /// the write lock. It locks a marker file for as long as the store exists, which workers in other containers can
     /// see too.
     pub(crate) fn announce(&self) {
-        let mut marker = self.marker.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut marker = lock(&self.marker);
         if IS_LINUX && marker.is_none() {
             let path: PathBuf = beside(&self.path, MARKER_SUFFIX);
             *marker = open_lock_file(&path).filter(|file| file.try_lock_shared().is_ok());

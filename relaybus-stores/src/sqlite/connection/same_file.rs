@@ -1,16 +1,15 @@
 //! Detects that the database file was deleted or replaced while it was open. The store would otherwise keep writing to
 //! the unlinked file, and that data would be lost.
 
-use std::sync::PoisonError;
-
 use relaybus::{Error, Result};
 
 use super::Connections;
 use super::files::identity;
+use crate::background::lock;
 
 impl Connections {
     pub(crate) fn remember_file(&self) {
-        *self.file.lock().unwrap_or_else(PoisonError::into_inner) = identity(&self.path);
+        *lock(&self.file) = identity(&self.path);
     }
 
     /// Fails if the database file was deleted or replaced. If the store has not recorded the file's inode yet, this
@@ -18,12 +17,7 @@ impl Connections {
     /// dispatcher never sweeps. The store therefore calls this before it starts a write, so that such a process does
     /// not publish into an unlinked file. It costs one `stat` call.
     pub(crate) fn recheck_file(&self) -> Result<()> {
-        let known = self
-            .file
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .is_some();
-        if known {
+        if lock(&self.file).is_some() {
             return self.check_file();
         }
         if identity(&self.path).is_none() {
@@ -39,7 +33,7 @@ impl Connections {
     /// unlinked file.
     pub(crate) fn check_file(&self) -> Result<()> {
         let now = identity(&self.path);
-        let mut file = self.file.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut file = lock(&self.file);
         match (*file, now) {
             (Some(then), Some(now)) if then == now => Ok(()),
             (None, Some(now)) => {

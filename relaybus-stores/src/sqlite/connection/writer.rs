@@ -32,7 +32,7 @@ use tokio::sync::Mutex;
 
 use super::call::{Call, Outcome, run};
 use super::fair_lock::{FairLock, Role};
-use crate::background::{elapsed_since, instant};
+use crate::background::{elapsed_since, instant, lock};
 use crate::sqlite::error;
 
 /// A write that takes longer has probably waited for another transaction's lock.
@@ -73,7 +73,7 @@ pub(crate) struct SlowWrites {
 impl Counters {
     pub(crate) fn write_took<T>(&self, time: Duration, result: &sqlx::Result<T>) {
         if time > SLOW_WRITE {
-            let [total, _] = &mut *self.blocked();
+            let [total, _] = &mut *lock(&self.blocked);
             total.time += time;
             total.failures += u64::from(result.is_err());
         }
@@ -83,7 +83,7 @@ impl Counters {
     /// cycle uses them to delay takeovers, because other workers could not renew their leases during such a wait. Also
     /// saves the totals, as the starting point for sessions that open later ([`Self::noted`]).
     pub(crate) fn note_blocked(&self) -> SlowWrites {
-        let [total, noted] = &mut *self.blocked();
+        let [total, noted] = &mut *lock(&self.blocked);
         *noted = *total;
         *total
     }
@@ -95,13 +95,7 @@ impl Counters {
     /// The baseline is the totals at the last dispatch cycle of any session, not the current totals. Waits since that
     /// cycle, such as those of `setup` or of opening the session, can therefore delay the new session's takeovers too.
     pub(crate) fn noted(&self) -> SlowWrites {
-        self.blocked()[1]
-    }
-
-    fn blocked(&self) -> std::sync::MutexGuard<'_, [SlowWrites; 2]> {
-        self.blocked
-            .lock()
-            .unwrap_or_else(std::sync::PoisonError::into_inner)
+        lock(&self.blocked)[1]
     }
 }
 

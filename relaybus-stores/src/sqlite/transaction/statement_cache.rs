@@ -10,11 +10,12 @@
 //!   version is still the same, it has seen no other.
 
 use std::collections::HashMap;
-use std::sync::{Mutex, OnceLock, PoisonError};
+use std::sync::{Mutex, OnceLock};
 
 use sqlx::sqlite::SqliteConnection;
 use sqlx::{Connection, Row};
 
+use crate::background::lock;
 use crate::sqlite::connection::call::{Call, Outcome, first_row, run};
 use crate::sqlite::encoding::args::Binds;
 use crate::sqlite::sql::Sql;
@@ -51,7 +52,7 @@ impl StatementCaches {
 
     /// Returns the connection's previous version.
     fn record(&self, address: usize, version: Option<i64>) -> Option<i64> {
-        let mut versions = self.versions.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut versions = lock(&self.versions);
         if versions.len() > MAX_ENTRIES {
             versions.clear();
         }

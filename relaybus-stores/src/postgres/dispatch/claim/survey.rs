@@ -7,13 +7,14 @@
 //! These still get slower as the tables grow: a worker's first claim of a key; claims of keys with retried or backfilled deliveries;
 //! claims beside a delivery that stays due; and polls of a scheduled handler with a backlog, or of a worker that stands by.
 
-use std::sync::{MutexGuard, PoisonError};
+use std::sync::MutexGuard;
 
 use relaybus::__private::Escaped;
 use relaybus::clock::Timestamp;
 use relaybus::store::TurnRequest;
 use sqlx::postgres::PgRow;
 
+use crate::background::lock;
 use crate::postgres::dispatch::Sessions;
 use crate::postgres::dispatch::lease::session::PostgresSession;
 use crate::postgres::dispatch::scan::key_marks::KeyMarks;
@@ -103,6 +104,6 @@ impl Sessions {
     /// The store-wide low-water marks, which speed up the admin query that counts each handler's deliveries. They are
     /// `None` unless a session has marks.
     pub(crate) fn count_marks(&self) -> MutexGuard<'_, Option<LowWaterMarks>> {
-        self.marks.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.marks)
     }
 }

@@ -18,14 +18,18 @@ use std::collections::{BTreeSet, HashMap};
 use std::ffi::OsString;
 use std::fs::{File, OpenOptions, TryLockError};
 use std::path::{Path, PathBuf};
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::Mutex;
 
+use crate::background;
 use crate::sqlite::connection::files::warn_if_denied;
 
 /// A lock file's path is the database's path, this suffix, and the random part of the session's name.
 const SUFFIX: &str = ".relaybus-session-";
 /// The number of hexadecimal digits in the random part at the end of a session's name.
 const RANDOM_SUFFIX_LEN: usize = 32;
+
+/// The files that any store of this process has locked.
+static LOCKED_HERE: Mutex<BTreeSet<PathBuf>> = Mutex::new(BTreeSet::new());
 
 /// Creates and checks the liveness locks of the sessions on one database file.
 #[derive(Debug)]
@@ -79,7 +83,7 @@ impl LivenessLocks {
             let _ = std::fs::remove_file(&path);
             return None;
         }
-        locked_here().insert(path.clone());
+        background::lock(&LOCKED_HERE).insert(path.clone());
         Some(LivenessLock {
             _locked: file,
             path,
@@ -88,12 +92,12 @@ impl LivenessLocks {
 
     /// Stores the liveness lock of a newly opened session, so that it stays locked until [`Self::release`].
     pub(crate) fn keep(&self, session: i64, lock: LivenessLock) {
-        self.lock().insert(session, lock);
+        background::lock(&self.held).insert(session, lock);
     }
 
     /// Deletes the lock file of one of this store's sessions, after that session was closed or lost.
     pub(crate) fn release(&self, session: i64) {
-        if let Some(lock) = self.lock().remove(&session) {
+        if let Some(lock) = background::lock(&self.held).remove(&session) {
             lock.release();
         }
     }
@@ -124,7 +128,7 @@ impl LivenessLocks {
 
     /// Whether a process other than this one holds the session's liveness lock.
     pub(crate) fn is_alive_elsewhere(&self, owner: &str) -> bool {
-        let is_here = |path: PathBuf| locked_here().contains(&path);
+        let is_here = |path: PathBuf| background::lock(&LOCKED_HERE).contains(&path);
         !self.path_of(owner).is_some_and(is_here) && self.is_alive(owner)
     }
 
@@ -134,10 +138,6 @@ impl LivenessLocks {
         let path = self.path_of(owner)?;
         let file = File::open(&path).map_err(|error| warn_if_denied(&path, &error));
         Some(file.ok()?.try_lock_shared())
-    }
-
-    fn lock(&self) -> MutexGuard<'_, HashMap<i64, LivenessLock>> {
-        self.held.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -150,14 +150,8 @@ impl LivenessLock {
 
 impl Drop for LivenessLock {
     fn drop(&mut self) {
-        locked_here().remove(&self.path);
+        background::lock(&LOCKED_HERE).remove(&self.path);
     }
-}
-
-/// The files that any store of this process has locked.
-fn locked_here() -> MutexGuard<'static, BTreeSet<PathBuf>> {
-    static PATHS: Mutex<BTreeSet<PathBuf>> = Mutex::new(BTreeSet::new());
-    PATHS.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 #[cfg(test)]

@@ -76,7 +76,7 @@ pub(crate) mod session;
 mod takeover;
 
 use std::collections::hash_map::Entry;
-use std::sync::{MutexGuard, PoisonError};
+use std::sync::MutexGuard;
 
 use relaybus::store::{Lease, SessionRequest};
 use relaybus::{Error, Result, clock::Timestamp};
@@ -84,6 +84,7 @@ use sqlx::Row;
 
 use self::clock::ClockWatch;
 use super::Sessions;
+use crate::background::lock;
 use crate::sqlite::encoding::args::{Binds, json_list};
 use grace::Grace;
 use held::{HeldLeases, held_key};
@@ -216,7 +217,7 @@ impl Sessions {
 
     /// Locks the in-memory record of the deliveries that this store's sessions have claimed.
     pub(crate) fn held(&self) -> MutexGuard<'_, HeldLeases> {
-        self.held.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.held)
     }
 
     /// Removes ended leases from the in-memory record. A newer lease of the same delivery is kept.
