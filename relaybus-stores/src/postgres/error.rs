@@ -146,6 +146,8 @@ pub(super) const COMPLETING: &str = "complete a delivery";
 /// The custom SQLSTATE that the SQL function for completing deliveries (`sql/complete_function.sql`) raises if the
 /// handler's transaction has already ended, for example through the handler's own `COMMIT`.
 const ENDED_EARLY: &str = "RB001";
+/// The nonexistent setting that the store's SQL checks read to fail if their transaction has ended.
+const HAS_ENDED: &str = "relaybus.transaction_has_ended";
 /// Names a dispatch cycle in error messages.
 pub(super) const TURN: &str = "claim, complete or renew deliveries";
 
@@ -160,13 +162,10 @@ pub(super) fn store_error(what: &str, error: sqlx::Error) -> Error {
 /// Converts any client's error with the SQLSTATE `code` into a relaybus error, whose message gives the cause and the
 /// fix. `what` names the failed operation, as in "could not {what}".
 pub(super) fn coded_error(what: &str, code: &str, error: BoxError) -> Error {
-    let retryable =
-        |reason: &str, error| Error::store_retryable(format!("could not {what}, {reason}"), error);
-    let fatal =
-        |reason: &str, error| Error::store(format!("could not {what}, {reason}"), Some(error));
-    let conflict = |source| Error::SerializationFailure { source };
     match code {
-        "40001" => conflict(Some(error)),
+        "40001" => Error::SerializationFailure {
+            source: Some(error),
+        },
         // The transaction ended before the store committed it. Either none is open (25P01), or something that lasts
         // only as long as the transaction is gone: a nested transaction's savepoint (3B001), the cursor that the store
         // declares to make a handler's own `COMMIT` fail (34000), or the setting that marks the store's own
@@ -174,66 +173,81 @@ pub(super) fn coded_error(what: &str, code: &str, error: BoxError) -> Error {
         "25P01" | "3B001" | "34000" | ENDED_EARLY => Error::transaction_ended(Some(error)),
         // Plain SQL cannot raise an error, so the store's checks that a transaction is still open fail by reading a
         // setting that does not exist. The server's message contains that setting's name in every language.
-        "42704" if has_ended(&*error) => Error::transaction_ended(Some(error)),
-        "40P01" => retryable(
-            "because of a deadlock between two transactions: retry the transaction, and publish events with different keys in a single call so that the keys are locked in a consistent order",
-            error,
-        ),
-        "42P01" | "3F000" | "42703" => fatal(
-            "because the store's tables are missing or have a different schema version: call `setup` first, or let `start` do it; if `setup` fails too, as on a copy that lacks some tables, run the SQL that `relaybus setup --print` prints",
-            error,
-        ),
-        "42501" if what == COMPLETING => fatal(
-            "because the database role lacks a privilege: if the handler runs `SET ROLE`, run `RESET ROLE` before it returns; otherwise grant the role SELECT, INSERT, UPDATE and DELETE on the store's tables",
-            error,
-        ),
-        "42501" => fatal(missing_privilege(&error.to_string()), error),
-        "28000" if error.to_string().contains("no encryption") => fatal(
-            "because no rule of the server admits this login without TLS: add `sslmode=require` to the URL, or check `pg_hba.conf`",
-            error,
-        ),
-        "3D000" => fatal(
-            "because the database does not exist: create it, or correct its name in the URL",
-            error,
-        ),
-        "28000" | "28P01" => fatal(LOGIN_REJECTED, error),
-        "25006" => retryable(
-            "because the connection is read-only: the server is a standby or is failing over, the transaction began as `READ ONLY` or follows one of the bus that ended early, or `default_transaction_read_only` is on for the server, the database or the role",
-            error,
-        ),
-        "25P02" => fatal(
-            "because an earlier statement of the transaction failed: return that error, and retry the whole transaction",
-            error,
-        ),
-        "57014" => retryable(
-            "because the statement timed out: check for transactions that hold locks for a long time, and try again",
-            error,
-        ),
-        "55P03" => retryable(
-            "because another transaction holds a required lock: keep transactions short, and try again",
-            error,
-        ),
-        "53300" => retryable(
-            "because the server has reached its connection limit: reduce the pool size, or raise the server's `max_connections` or the role's `CONNECTION LIMIT`",
-            error,
-        ),
-        "08P01" if error.to_string().contains("unsupported startup parameter") => fatal(
-            "because a connection pooler rejects the startup parameters: add `extra_float_digits` and `options` to its `ignore_startup_parameters`",
-            error,
-        ),
-        "08P01" if !names_statement(&error) => retryable(POOLER_FAILED, error),
-        "26000" | "42P05" | "08P01" => retryable(
-            "because a connection pooler does not support prepared statements: configure the store with `prepared_statements(false)`",
-            error,
-        ),
-        "22P02" | "22P05" | "22021" => fatal(
-            "because PostgreSQL rejects a payload or string as invalid JSON or UTF-8: remove or encode the invalid characters",
-            error,
-        ),
-        code => match transient_reason(code) {
-            Some(reason) => retryable(reason, error),
-            None => fatal("see the cause", error),
-        },
+        "42704" if mentions(&*error, HAS_ENDED) => Error::transaction_ended(Some(error)),
+        _ if let Some(reason) = transient_reason(code, &error) => {
+            Error::store_retryable(format!("could not {what}, {reason}"), error)
+        }
+        _ => {
+            let reason: &str = permanent_reason(what, code, &error.to_string());
+            Error::store(format!("could not {what}, {reason}"), Some(error))
+        }
+    }
+}
+
+/// Returns the cause and the fix for an error that a retry can overcome, or `None` for any other.
+fn transient_reason(code: &str, error: &BoxError) -> Option<&'static str> {
+    let is_of = |classes: [&str; 2]| classes.iter().any(|class| code.starts_with(class));
+    Some(match code {
+        "40P01" => {
+            "because of a deadlock between two transactions: retry the transaction, and publish events with different keys in a single call so that the keys are locked in a consistent order"
+        }
+        "25006" => {
+            "because the connection is read-only: the server is a standby or is failing over, the transaction began as `READ ONLY` or follows one of the bus that ended early, or `default_transaction_read_only` is on for the server, the database or the role"
+        }
+        "57014" => {
+            "because the statement timed out: check for transactions that hold locks for a long time, and try again"
+        }
+        "55P03" => {
+            "because another transaction holds a required lock: keep transactions short, and try again"
+        }
+        "53300" => {
+            "because the server has reached its connection limit: reduce the pool size, or raise the server's `max_connections` or the role's `CONNECTION LIMIT`"
+        }
+        "08P01" if error.to_string().contains("unsupported startup parameter") => return None,
+        "08P01" if !names_statement(error) => POOLER_FAILED,
+        "26000" | "42P05" | "08P01" => {
+            "because a connection pooler does not support prepared statements: configure the store with `prepared_statements(false)`"
+        }
+        "08001" => {
+            "because the client's pool provided no connection and could not open a new one: check that the server is reachable; if it or the role is at its connection limit, use smaller pools; otherwise check that the pool is large enough"
+        }
+        _ if is_of(["57P", "08"]) => "because the server closed the connection: try again",
+        "53100" => {
+            "because the server's disk is full and the transaction was rolled back: free some space"
+        }
+        "53200" => {
+            "because the server is out of memory: if its lock table is full, raise `max_locks_per_transaction`"
+        }
+        _ if is_of(["53", "58"]) => "because the server has insufficient resources: see the cause",
+        _ => return None,
+    })
+}
+
+/// Returns the cause and the fix for an error that has no [`transient_reason`]. `message` is the server's.
+fn permanent_reason(what: &str, code: &str, message: &str) -> &'static str {
+    match code {
+        "42P01" | "3F000" | "42703" => {
+            "because the store's tables are missing or have a different schema version: call `setup` first, or let `start` do it; if `setup` fails too, as on a copy that lacks some tables, run the SQL that `relaybus setup --print` prints"
+        }
+        "42501" if what == COMPLETING => {
+            "because the database role lacks a privilege: if the handler runs `SET ROLE`, run `RESET ROLE` before it returns; otherwise grant the role SELECT, INSERT, UPDATE and DELETE on the store's tables"
+        }
+        "42501" => missing_privilege(message),
+        "28000" if message.contains("no encryption") => {
+            "because no rule of the server admits this login without TLS: add `sslmode=require` to the URL, or check `pg_hba.conf`"
+        }
+        "28000" | "28P01" => LOGIN_REJECTED,
+        "3D000" => "because the database does not exist: create it, or correct its name in the URL",
+        "25P02" => {
+            "because an earlier statement of the transaction failed: return that error, and retry the whole transaction"
+        }
+        "08P01" => {
+            "because a connection pooler rejects the startup parameters: add `extra_float_digits` and `options` to its `ignore_startup_parameters`"
+        }
+        "22P02" | "22P05" | "22021" => {
+            "because PostgreSQL rejects a payload or string as invalid JSON or UTF-8: remove or encode the invalid characters"
+        }
+        _ => "see the cause",
     }
 }
 
@@ -243,11 +257,10 @@ fn names_statement(error: &BoxError) -> bool {
         || format!("{error:?}").contains("prepared statement")
 }
 
-/// Whether the error or one of its causes comes from one of the store's SQL checks that its transaction is still open.
-/// Such a check fails by reading the nonexistent setting named below.
-fn has_ended(error: &(dyn std::error::Error + 'static)) -> bool {
+/// Whether the message of the error or of one of its causes contains `text`.
+pub(super) fn mentions(error: &(dyn std::error::Error + 'static), text: &str) -> bool {
     std::iter::successors(Some(error), |error| error.source())
-        .any(|error| error.to_string().contains("relaybus.transaction_has_ended"))
+        .any(|error| error.to_string().contains(text))
 }
 
 /// Returns the cause and the fix for the server's `message` about a missing privilege. A message that is not in English
@@ -286,30 +299,6 @@ fn missing_privilege(message: &str) -> &'static str {
     )
 }
 
-/// Returns the cause and the fix for the SQLSTATE classes of transient errors, or `None` for any other code.
-fn transient_reason(code: &str) -> Option<&'static str> {
-    let is_of = |classes: [&str; 2]| classes.iter().any(|class| code.starts_with(class));
-    if code == "08001" {
-        Some(
-            "because the client's pool provided no connection and could not open a new one: check that the server is reachable; if it or the role is at its connection limit, use smaller pools; otherwise check that the pool is large enough",
-        )
-    } else if is_of(["57P", "08"]) {
-        Some("because the server closed the connection: try again")
-    } else if code == "53100" {
-        Some(
-            "because the server's disk is full and the transaction was rolled back: free some space",
-        )
-    } else if code == "53200" {
-        Some(
-            "because the server is out of memory: if its lock table is full, raise `max_locks_per_transaction`",
-        )
-    } else if is_of(["53", "58"]) {
-        Some("because the server has insufficient resources: see the cause")
-    } else {
-        None
-    }
-}
-
 /// Appends the server's address to the message of an error that concerns connecting to the server.
 pub(super) fn with_address(error: Error, address: &str) -> Error {
     match error {
@@ -345,64 +334,40 @@ pub(super) fn address_of(options: &PgConnectOptions) -> String {
     if database.contains('@') {
         return "database with `@` in its name".to_owned();
     }
+    let port: u16 = options.get_port();
     match options.get_socket() {
         Some(socket) => format!(
-            "database `{database}` at `{}`, port {}",
-            socket.display(),
-            options.get_port()
+            "database `{database}` at `{}`, port {port}",
+            socket.display()
         ),
-        None => format!(
-            "database `{database}` at `{}:{}`",
-            options.get_host(),
-            options.get_port()
-        ),
+        None => format!("database `{database}` at `{}:{port}`", options.get_host()),
     }
 }
 
 fn without_code(what: &str, error: sqlx::Error) -> Error {
-    match error {
-        sqlx::Error::Io(io)
-            if matches!(
-                io.kind(),
-                ErrorKind::ConnectionRefused | ErrorKind::NotFound
-            ) =>
-        {
-            Error::store_retryable(
-                format!(
-                    "could not {what}, because the server is unreachable: start it, or check the host and port in the URL"
-                ),
-                sqlx::Error::Io(io),
-            )
+    let unreachable = [ErrorKind::ConnectionRefused, ErrorKind::NotFound];
+    let reason: &str = match &error {
+        sqlx::Error::Io(io) if unreachable.contains(&io.kind()) => {
+            "because the server is unreachable: start it, or check the host and port in the URL"
         }
-        error if is_built_without_tls(&error) => Error::configuration(format!(
-            "the PostgreSQL URL requires TLS, but the store's client was built without it: {ENABLE_TLS}"
-        )),
-        error
-            if matches!(error, sqlx::Error::Tls(_))
-                || error.to_string().contains("certificate") =>
-        {
-            Error::store_retryable(
-                format!(
-                    "could not {what}, because TLS could not be established (see the cause): check `sslmode`, `sslrootcert` and the host name in the URL"
-                ),
-                error,
-            )
+        _ if is_built_without_tls(&error) => {
+            return Error::configuration(format!(
+                "the PostgreSQL URL requires TLS, but the store's client was built without it: {ENABLE_TLS}"
+            ));
+        }
+        _ if matches!(error, sqlx::Error::Tls(_)) || error.to_string().contains("certificate") => {
+            "because TLS could not be established (see the cause): check `sslmode`, `sslrootcert` and the host name in the URL"
         }
         sqlx::Error::Io(_) | sqlx::Error::Protocol(_) | sqlx::Error::WorkerCrashed => {
-            Error::store_retryable(
-                format!("could not {what}, because the connection was lost: try again"),
-                error,
-            )
+            "because the connection was lost: try again"
         }
-        sqlx::Error::PoolTimedOut => Error::store_retryable(
-            format!(
-                "could not {what}, because no pooled connection became available in time and no new one could be opened: check that the server is reachable; if it or the role is at its connection limit, use smaller pools; otherwise increase the pool size or shorten transactions"
-            ),
-            error,
-        ),
-        error => Error::store(
-            format!("could not {what}, see the cause"),
-            Some(Box::new(error)),
-        ),
-    }
+        sqlx::Error::PoolTimedOut => {
+            "because no pooled connection became available in time and no new one could be opened: check that the server is reachable; if it or the role is at its connection limit, use smaller pools; otherwise increase the pool size or shorten transactions"
+        }
+        _ => {
+            let message = format!("could not {what}, see the cause");
+            return Error::store(message, Some(Box::new(error)));
+        }
+    };
+    Error::store_retryable(format!("could not {what}, {reason}"), error)
 }

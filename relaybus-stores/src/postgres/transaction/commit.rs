@@ -41,7 +41,7 @@ use crate::postgres::connection::read_only::Uncommitted;
 use crate::postgres::connection::silence::{Origin, SILENCE_TIMEOUT, Watchdog};
 use crate::postgres::connection::timeline;
 use crate::postgres::connection::timeline::Timeline;
-use crate::postgres::error::COMPLETING;
+use crate::postgres::error::{COMPLETING, mentions};
 use crate::postgres::schema::Schema;
 use crate::postgres::wakeups::Wakeups;
 
@@ -378,10 +378,7 @@ async fn send<T: Commits>(
 }
 
 fn failure(error: RunError, what: &str, state: &CommitState) -> Error {
-    let names = |name: &str| {
-        std::iter::successors(Some(error.source()), |cause| cause.source())
-            .any(|cause| cause.to_string().contains(name))
-    };
+    let names = |name: &str| mentions(error.source(), name);
     match error.code().as_deref() {
         Some(LEASE_LOST) => Error::LeaseLost,
         _ if names(timeline::HAS_CHANGED) => Error::LeaseLost,
