@@ -26,6 +26,11 @@ pub(super) fn sqlstate(error: &sqlx::Error) -> Option<String> {
     Some(error.as_database_error()?.code()?.into_owned())
 }
 
+/// The sqlx error that caused a relaybus error, if there is one.
+pub(super) fn cause(error: &Error) -> Option<&sqlx::Error> {
+    std::error::Error::source(error)?.downcast_ref()
+}
+
 /// Whether the connection must be replaced, because it is lost or read-only.
 pub(super) fn needs_new_connection(error: &sqlx::Error) -> bool {
     // A read-only server may be the former primary after a failover, and a new connection can reach the new primary.
@@ -105,19 +110,7 @@ pub(super) fn fault_of_code(code: &str, is_read_only: bool) -> Option<StoreFault
 
 /// Whether the store's transaction was rolled back because of a deadlock or a serialization failure.
 pub(super) fn is_conflict(error: &Error) -> bool {
-    let (Error::Store {
-        source: Some(source),
-        ..
-    }
-    | Error::SerializationFailure {
-        source: Some(source),
-    }) = error
-    else {
-        return false;
-    };
-    source
-        .downcast_ref()
-        .is_some_and(|error| fault_in(error, false) == Some(StoreFault::Conflict))
+    cause(error).is_some_and(|error| fault_in(error, false) == Some(StoreFault::Conflict))
 }
 
 /// Whether the error suggests that a schema change has invalidated a prepared statement. Preparing the statement again,
@@ -300,21 +293,14 @@ fn missing_privilege(message: &str) -> &'static str {
 }
 
 /// Appends the server's address to the message of an error that concerns connecting to the server.
-pub(super) fn with_address(error: Error, address: &str) -> Error {
-    match error {
-        Error::Store {
-            message,
-            retryable,
-            source: Some(source),
-        } if source.downcast_ref().is_some_and(is_connect_error) && !message.contains(address) => {
-            Error::Store {
-                message: format!("{message} ({address})"),
-                retryable,
-                source: Some(source),
-            }
-        }
-        error => error,
+pub(super) fn with_address(mut error: Error, address: &str) -> Error {
+    if cause(&error).is_some_and(is_connect_error)
+        && let Error::Store { message, .. } = &mut error
+        && !message.contains(address)
+    {
+        *message = format!("{message} ({address})");
     }
+    error
 }
 
 fn is_connect_error(error: &sqlx::Error) -> bool {

@@ -24,7 +24,7 @@ use crate::lent::is_store_transaction;
 use crate::postgres::connection::handle::{Kind, PgHandle};
 use crate::postgres::connection::pooler::ServerLink;
 use crate::postgres::connection::read_only::is_read_only_error;
-use crate::postgres::error::STORING;
+use crate::postgres::error::{STORING, cause};
 use crate::postgres::transaction::MARK;
 use crate::postgres::transaction::commit::CHECK_MARKER;
 use crate::rejections::without_transaction;
@@ -117,11 +117,7 @@ pub(crate) async fn explain_rejection(
     link: &ServerLink,
     error: Error,
 ) -> Error {
-    if let Error::Store {
-        source: Some(source),
-        ..
-    } = &error
-        && source.downcast_ref().is_some_and(is_read_only_error)
+    if cause(&error).is_some_and(is_read_only_error)
         && matches!(handle.0, Kind::StoreSqlx(..) | Kind::AppSqlx(_))
         && let Err(checked) = handle.run_in_one_exchange(CHECK_MARKER, link).await
         && let ended @ Error::TransactionEnded { .. } = checked.into_error(STORING)

@@ -14,7 +14,7 @@ use sqlx::Row;
 use super::{LOCK_TIMEOUT, OPTIONAL_FUNCTIONS, Schema};
 use crate::postgres::connection::handle::RunError;
 use crate::postgres::encoding::args::Binds;
-use crate::postgres::error::{COMPLETING, is_connection_lost, store_error};
+use crate::postgres::error::{COMPLETING, cause, is_connection_lost, store_error};
 
 const FUNCTIONS: [&str; 2] = [
     include_str!("../sql/publish_function.sql"),
@@ -45,8 +45,7 @@ impl Schema {
             };
             let texts = [texts, &[OPTIONAL_FUNCTIONS.as_str()]].concat();
             if let Err(error) = self.create_functions(&texts).await {
-                let cause = std::error::Error::source(&error).and_then(|one| one.downcast_ref());
-                if cause.is_some_and(is_connection_lost) {
+                if cause(&error).is_some_and(is_connection_lost) {
                     return Err(error);
                 }
                 tracing::warn!(error = %Escaped(&error), "could not create or replace the store's SQL functions");

@@ -13,7 +13,7 @@ use sqlx::Row;
 use super::Schema;
 use crate::optional_steps::Goal;
 use crate::postgres::encoding::args::Binds;
-use crate::postgres::error::{sqlstate, store_error};
+use crate::postgres::error::{cause, sqlstate, store_error};
 
 const CHECKING: &str = "compare the sequences with the stored rows";
 
@@ -80,7 +80,5 @@ impl Schema {
 }
 
 pub(super) fn lacks_a_privilege(error: &Error) -> bool {
-    let cause: Option<&sqlx::Error> =
-        std::error::Error::source(error).and_then(|cause| cause.downcast_ref());
-    cause.and_then(sqlstate).is_some_and(|code| code == "42501")
+    cause(error).and_then(sqlstate).as_deref() == Some("42501")
 }
