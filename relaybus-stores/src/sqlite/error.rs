@@ -132,124 +132,77 @@ pub(super) fn is_decode(error: &sqlx::Error) -> bool {
 /// Converts a sqlx error on the file `path` into a relaybus error. `what` names the failed operation, such as
 /// `store events`.
 pub(super) fn store_error(path: &Path, what: &str, error: sqlx::Error) -> Error {
-    let file = path.display();
-    let retryable = |message: String, error| Error::store_retryable(message, error);
-    let fatal = |message: String, error: sqlx::Error| Error::store(message, Some(Box::new(error)));
-    let Some(extended) = extended_code(&error) else {
-        return without_code(path, what, error);
-    };
-    if extended == CONSTRAINT_COMMITHOOK || is_transaction_ended(&error) {
+    if extended_code(&error) == Some(CONSTRAINT_COMMITHOOK) || is_transaction_ended(&error) {
         return Error::transaction_ended(Some(Box::new(error)));
     }
-    if extended == BUSY_SNAPSHOT {
-        return retryable(
-            format!(
-                "could not {what} in `{file}`, because another transaction wrote after this one had started reading: open the transaction with `BEGIN IMMEDIATE`, or retry it"
-            ),
-            error,
-        );
-    }
-    match extended & 0xFF {
-        BUSY | LOCKED => retryable(
-            format!(
-                "could not {what} in `{file}`, because another transaction held the write lock for too long: keep transactions short, do not nest them, and try again"
-            ),
-            error,
-        ),
-        FULL => retryable(
-            format!(
-                "could not {what} in `{file}`, because the disk is full and the transaction was rolled back: free some space"
-            ),
-            error,
-        ),
-        IOERR => retryable(
-            format!("could not {what} in `{file}`, because of a disk I/O error: check the disk"),
-            error,
-        ),
-        READONLY => fatal(
-            format!(
-                "could not {what} in `{file}`, because the file is read-only for this process: grant write permission for the file and its directory"
-            ),
-            error,
-        ),
-        CANTOPEN => fatal(
-            format!(
-                "could not open `{file}`: check that its directory exists, and that this process can read and write both the file and the directory"
-            ),
-            error,
-        ),
-        NOTADB => fatal(
-            format!("`{file}` is not a SQLite file: use a different path, or move this file away"),
-            error,
-        ),
-        CORRUPT => fatal(
-            format!(
-                "`{file}` is damaged: stop all processes that use it, then restore it from a backup or recover it with `sqlite3 .recover`"
-            ),
-            error,
-        ),
-        TOOBIG => fatal(
-            format!(
-                "could not {what} in `{file}`, because a value is too large for SQLite: store large data elsewhere and publish a reference to it"
-            ),
-            error,
-        ),
-        _ => other_code(path, what, error),
-    }
-}
-
-fn other_code(path: &Path, what: &str, error: sqlx::Error) -> Error {
-    let file = path.display();
-    let text = error.to_string();
-    if text.contains("no such table")
-        || text.contains("no such view")
-        || text.contains("no such column")
-    {
-        return Error::store(
-            format!(
-                "the store's tables in `{file}` are missing or have a different schema version: call `setup` first, or let `start` do it (if an upgrade fails, first run `setup` with the release that created the tables)"
-            ),
-            Some(Box::new(error)),
-        );
-    }
-    Error::store(
-        format!("could not {what} in `{file}`: see the cause"),
-        Some(Box::new(error)),
-    )
-}
-
-fn without_code(path: &Path, what: &str, error: sqlx::Error) -> Error {
-    let file = path.display();
+    let failed: String = format!("could not {what} in `{}`", path.display());
     match error {
         sqlx::Error::Configuration(inner) if inner.is::<WaitsForItself>() => {
             Error::TransactionRequired {
                 message: format!(
-                    "could not {what} in `{file}`, because the call runs inside a transaction that holds the file's only write lock: use that transaction, as in `bus.publish(tx, ..)`, or make the call after it has ended"
+                    "{failed}, because the call runs inside a transaction that holds the file's only write lock: use that transaction, as in `bus.publish(tx, ..)`, or make the call after it has ended"
                 ),
             }
         }
         sqlx::Error::PoolClosed => Error::lifecycle(format!(
-            "could not {what} in `{file}`, because the store is closed (stopping a bus closes its store): open a new store and build a new bus"
+            "{failed}, because the store is closed (stopping a bus closes its store): open a new store and build a new bus"
         )),
-        sqlx::Error::PoolTimedOut => Error::store_retryable(
-            format!(
-                "could not {what} in `{file}`, because all connections are in use: end transactions and drop `reader()` connections sooner"
-            ),
-            error,
+        _ if let Some(reason) = transient_reason(&error) => {
+            Error::store_retryable(format!("{failed}, {reason}"), error)
+        }
+        _ => Error::store(permanent_message(path, &failed, &error), Some(error.into())),
+    }
+}
+
+/// Returns the cause and the fix for an error that a retry can overcome, or `None` for any other.
+fn transient_reason(error: &sqlx::Error) -> Option<&'static str> {
+    Some(match (primary_code(error), error) {
+        _ if extended_code(error) == Some(BUSY_SNAPSHOT) => {
+            "because another transaction wrote after this one had started reading: open the transaction with `BEGIN IMMEDIATE`, or retry it"
+        }
+        (Some(BUSY | LOCKED), _) => {
+            "because another transaction held the write lock for too long: keep transactions short, do not nest them, and try again"
+        }
+        (Some(FULL), _) => {
+            "because the disk is full and the transaction was rolled back: free some space"
+        }
+        (Some(IOERR), _) => "because of a disk I/O error: check the disk",
+        (_, sqlx::Error::PoolTimedOut) => {
+            "because all connections are in use: end transactions and drop `reader()` connections sooner"
+        }
+        (_, sqlx::Error::WorkerCrashed | sqlx::Error::Io(_)) => {
+            "because the connection was closed: try again"
+        }
+        _ => return None,
+    })
+}
+
+/// Returns the message of an error that has no [`transient_reason`]. `failed` names the operation and the file.
+fn permanent_message(path: &Path, failed: &str, error: &sqlx::Error) -> String {
+    let (file, text) = (path.display(), error.to_string());
+    let missing: [&str; 3] = ["no such table", "no such view", "no such column"];
+    match primary_code(error) {
+        Some(READONLY) => format!(
+            "{failed}, because the file is read-only for this process: grant write permission for the file and its directory"
         ),
-        sqlx::Error::WorkerCrashed | sqlx::Error::Io(_) => Error::store_retryable(
-            format!("could not {what} in `{file}`, because the connection was closed: try again"),
-            error,
+        Some(CANTOPEN) => format!(
+            "could not open `{file}`: check that its directory exists, and that this process can read and write both the file and the directory"
         ),
-        error if is_decode(&error) => Error::store(
-            format!(
-                "could not {what} in `{file}`, because a row contains an unexpected value that another program wrote: see the cause"
-            ),
-            Some(Box::new(error)),
+        Some(NOTADB) => {
+            format!("`{file}` is not a SQLite file: use a different path, or move this file away")
+        }
+        Some(CORRUPT) => format!(
+            "`{file}` is damaged: stop all processes that use it, then restore it from a backup or recover it with `sqlite3 .recover`"
         ),
-        error => Error::store(
-            format!("could not {what} in `{file}`: see the cause"),
-            Some(Box::new(error)),
+        Some(TOOBIG) => format!(
+            "{failed}, because a value is too large for SQLite: store large data elsewhere and publish a reference to it"
         ),
+        Some(_) if missing.iter().any(|words| text.contains(words)) => format!(
+            "the store's tables in `{file}` are missing or have a different schema version: call `setup` first, or let `start` do it (if an upgrade fails, first run `setup` with the release that created the tables)"
+        ),
+        _ if is_decode(error) => format!(
+            "{failed}, because a row contains an unexpected value that another program wrote: see the cause"
+        ),
+        _ => format!("{failed}: see the cause"),
     }
 }
