@@ -10,7 +10,7 @@ use std::collections::HashSet;
 use super::Publisher;
 use super::key_locks::KeyLocks;
 use super::rows::{Row, key_lock_ids, values_of};
-use crate::postgres::connection::handle::{PgAnswer, PgColumn, PgHandle, RunError, number};
+use crate::postgres::connection::handle::{PgColumn, PgHandle, RunError, number};
 use crate::postgres::connection::values::Values;
 use crate::statements::Statement;
 
@@ -22,7 +22,7 @@ impl Publisher {
         handle: &mut PgHandle<'_>,
         rows: &[Row<'_>],
         fresh: bool,
-    ) -> std::result::Result<Stored, RunError> {
+    ) -> Result<Stored, RunError> {
         if rows.is_empty() {
             return Ok(Stored::All(0));
         }
@@ -32,9 +32,8 @@ impl Publisher {
         let slots = key_lock_ids(rows);
         let locks = KeyLocks::of(handle, slots.len());
         if slots.is_empty() || locks != KeyLocks::Many {
-            let stored = self
-                .insert_with_few_keys(handle, rows, fresh, (&slots, locks))
-                .await?;
+            let (insert, values) = self.insert_with_few_keys(rows, fresh, &slots, locks);
+            let stored = self.run_insert(handle, insert, &values).await?;
             if slots.is_empty() || stored.len() > 0 {
                 return Ok(stored);
             }
@@ -43,81 +42,77 @@ impl Publisher {
             // below, which takes those row locks too. The cause may instead be that the events already exist or that
             // the subscriptions have changed. The slower statement then stores nothing either.
         }
-        let values = values_of(rows, Some((slots, locks)), fresh);
-        if fresh {
-            let text = &self.db.sql.append_batch_fresh_of_many_keys;
-            return self
-                .insert_all_or_none(handle, text, &values, rows.len())
-                .await;
-        }
-        let text = &self.db.sql.append_batch_of_many_keys;
-        self.insert_some(handle, text, &values).await
+        let (sql, values) = (&self.db.sql, values_of(rows, Some((slots, locks)), fresh));
+        let insert = match fresh {
+            true => Insert::AllOrNone(&sql.append_batch_fresh_of_many_keys, rows.len()),
+            false => Insert::Some(&sql.append_batch_of_many_keys),
+        };
+        self.run_insert(handle, insert, &values).await
     }
 
-    async fn insert_with_few_keys(
+    /// Chooses the cheapest statement that takes only advisory locks, and builds its values.
+    fn insert_with_few_keys<'e>(
         &self,
-        handle: &mut PgHandle<'_>,
-        rows: &[Row<'_>],
+        rows: &[Row<'e>],
         fresh: bool,
-        (slots, locks): (&[i32], KeyLocks),
-    ) -> std::result::Result<Stored, RunError> {
+        slots: &[i32],
+        locks: KeyLocks,
+    ) -> (Insert<'_>, Values<'e>) {
+        let sql = &self.db.sql;
         if let [row] = rows
             && !row.handlers.is_empty()
         {
             let is_usual: bool = fresh && row.is_usual(locks);
-            let text = match (row.order_key(), fresh) {
-                _ if is_usual => &self.db.sql.append_usual,
-                (None, true) => &self.db.sql.append_one_fresh,
-                (None, false) => &self.db.sql.append_one,
-                (Some(_), true) => &self.db.sql.append_one_keyed_fresh,
-                (Some(_), false) => &self.db.sql.append_one_keyed,
+            let statement = match (row.order_key(), fresh) {
+                _ if is_usual => &sql.append_usual,
+                (None, true) => &sql.append_one_fresh,
+                (None, false) => &sql.append_one,
+                (Some(_), true) => &sql.append_one_keyed_fresh,
+                (Some(_), false) => &sql.append_one_keyed,
             };
             let values = row.values(locks, fresh, is_usual);
-            return self.insert_all_or_none(handle, text, &values, 1).await;
+            return (Insert::AllOrNone(statement, 1), values);
         }
-        if fresh && rows.iter().all(|row| row.envelope_key().is_none()) {
-            let values = values_of(rows, None, true);
-            let text = &self.db.sql.append_batch_fresh;
-            return self
-                .insert_all_or_none(handle, text, &values, rows.len())
-                .await;
-        }
-        let values = values_of(rows, Some((slots.to_vec(), locks)), fresh);
-        if fresh {
-            let text = &self.db.sql.append_batch_fresh_keyed;
-            return self
-                .insert_all_or_none(handle, text, &values, rows.len())
-                .await;
-        }
-        self.insert_some(handle, &self.db.sql.append_batch, &values)
-            .await
+        let has_keys: bool = !fresh || rows.iter().any(|row| row.envelope_key().is_some());
+        let insert = match (fresh, has_keys) {
+            (true, false) => Insert::AllOrNone(&sql.append_batch_fresh, rows.len()),
+            (true, true) => Insert::AllOrNone(&sql.append_batch_fresh_keyed, rows.len()),
+            (false, _) => Insert::Some(&sql.append_batch),
+        };
+        let keys = has_keys.then(|| (slots.to_vec(), locks));
+        (insert, values_of(rows, keys, fresh))
     }
 
-    /// Runs a statement that stores either all its events or none. The statement's row count is the number of inserted
-    /// deliveries, so any count above 0 means that all events were stored.
-    async fn insert_all_or_none(
+    async fn run_insert(
         &self,
         handle: &mut PgHandle<'_>,
-        text: &Statement,
+        insert: Insert<'_>,
         values: &Values<'_>,
-        events: usize,
-    ) -> std::result::Result<Stored, RunError> {
-        let result = handle
-            .run(text, values, &[], self.db.connections.link())
-            .await?;
-        Ok(Stored::All(if result.affected > 0 { events } else { 0 }))
+    ) -> Result<Stored, RunError> {
+        let link = self.db.connections.link();
+        Ok(match insert {
+            Insert::AllOrNone(statement, events) => {
+                let result = handle.run(statement, values, &[], link).await?;
+                Stored::All(if result.affected > 0 { events } else { 0 })
+            }
+            Insert::Some(statement) => {
+                let result = handle
+                    .run(statement, values, &[PgColumn::Int8], link)
+                    .await?;
+                let index = |row: &Vec<_>| usize::try_from(number(row.first()).ok()? - 1).ok();
+                Stored::Some(result.rows.iter().filter_map(index).collect())
+            }
+        })
     }
+}
 
-    /// Runs a statement that skips existing events, and returns the positions of those that it has stored.
-    async fn insert_some(
-        &self,
-        handle: &mut PgHandle<'_>,
-        text: &Statement,
-        values: &Values<'_>,
-    ) -> std::result::Result<Stored, RunError> {
-        let result = handle.run(text, values, &[PgColumn::Int8], self.db.connections.link());
-        Ok(Stored::indexes(result.await?))
-    }
+/// A statement that inserts events.
+enum Insert<'s> {
+    /// It stores either all of this many events or none. Its row count is the number of inserted deliveries, so any
+    /// count above 0 means that all events were stored.
+    AllOrNone(&'s Statement, usize),
+    /// It skips existing events, and returns the 1-based positions of those that it has stored.
+    Some(&'s Statement),
 }
 
 /// Which of a statement's events were inserted. `All` comes from an all-or-nothing statement, and holds the number of
@@ -128,17 +123,6 @@ pub(crate) enum Stored {
 }
 
 impl Stored {
-    /// Reads the result of a statement that returns the 1-based positions of the events that it has inserted.
-    fn indexes(result: PgAnswer) -> Self {
-        Self::Some(
-            result
-                .rows
-                .iter()
-                .filter_map(|row| usize::try_from(number(row.first()).ok()? - 1).ok())
-                .collect(),
-        )
-    }
-
     pub(crate) fn len(&self) -> usize {
         match self {
             Self::All(count) => *count,
