@@ -41,15 +41,13 @@ use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 
 use relaybus::store::{AppendBatch, NewEvent};
+use sqlx::Connection;
 use sqlx::postgres::PgConnection;
-use sqlx::{ConnectOptions, Connection};
 use tokio::sync::oneshot;
 
-use crate::postgres::background::{
-    AbortOnDrop, SERVER_TIMEOUT, lock, sleep, spawn, timed_out, timeout,
-};
+use crate::postgres::background::{AbortOnDrop, SERVER_TIMEOUT, lock, sleep, spawn, timeout};
 use crate::postgres::connection::login::CurrentOptions;
-use crate::postgres::connection::pooler::{ServerLink, adapt_options};
+use crate::postgres::connection::pooler::{ServerLink, adapt_options, connect};
 
 /// The number of dedicated connections that all publishes without a transaction share. While one waits for its commit,
 /// the other can send. Publishers that wait for a connection are batched into one statement, so more connections would
@@ -169,6 +167,14 @@ impl State {
     fn first(&mut self) -> Option<Waiting> {
         std::iter::from_fn(|| self.waiting.pop_front()).find(|one| !one.reply.is_closed())
     }
+
+    /// Takes the idle connections that `selects` accepts, which frees their permits. Close or drop them only after
+    /// unlocking the state.
+    fn take_idle(&mut self, selects: fn(&mut IdleConnection) -> bool) -> Vec<IdleConnection> {
+        let idle: Vec<IdleConnection> = self.free.extract_if(.., selects).collect();
+        self.taken -= idle.len();
+        idle
+    }
 }
 
 impl SharedConnections {
@@ -248,7 +254,7 @@ impl SharedConnections {
     /// Passes the right to use a connection, and the connection if it is open, to the first waiting publisher. If none
     /// is waiting, the connection becomes idle.
     fn release(self: &Arc<Self>, connection: Option<PgConnection>, is_shared: bool) {
-        let first = {
+        let (first, connection) = {
             let mut state = lock(&self.state);
             match (state.first(), connection) {
                 (Some(first), connection) => (first, connection),
@@ -258,7 +264,9 @@ impl SharedConnections {
                         is_shared,
                         was_idle: false,
                     });
-                    return self.start_idle_closer(&mut state);
+                    let start = || spawn(close_idle(Arc::downgrade(self)));
+                    state.idle_closer.get_or_insert_with(start);
+                    return;
                 }
                 (None, _) => {
                     state.taken -= 1;
@@ -268,37 +276,19 @@ impl SharedConnections {
         };
         // Pass the connection to the waiting publisher without holding the mutex. If that publisher has been cancelled,
         // its permit is dropped here, which calls this method again and locks the mutex.
-        drop(
-            first
-                .0
-                .reply
-                .send(Reply::Send(self.permit(first.1, is_shared))),
-        );
-    }
-
-    fn start_idle_closer(self: &Arc<Self>, state: &mut State) {
-        if state.idle_closer.is_none() {
-            state.idle_closer = Some(spawn(close_idle(Arc::downgrade(self))));
-        }
+        let permit = self.permit(connection, is_shared);
+        drop(first.reply.send(Reply::Send(permit)));
     }
 
     /// Closes the idle connections now, and those in use when they are released.
     pub(crate) async fn close(&self) {
-        for free in self.end() {
-            let _ = timeout(SERVER_TIMEOUT, free.connection.close()).await;
-        }
+        close_all(self.end()).await;
     }
 
     /// Closes the idle connections. A later publish opens a new one.
     pub(crate) async fn close_free(&self) {
-        let free: Vec<IdleConnection> = {
-            let mut state = lock(&self.state);
-            state.taken -= state.free.len();
-            std::mem::take(&mut state.free)
-        };
-        for one in free {
-            let _ = timeout(SERVER_TIMEOUT, one.connection.close()).await;
-        }
+        let idle = lock(&self.state).take_idle(|_| true);
+        close_all(idle).await;
     }
 
     /// Like [`SharedConnections::close`], but does not wait: it drops the idle connections instead of closing them
@@ -312,20 +302,10 @@ impl SharedConnections {
         state.is_closed = true;
         state.idle_closer = None;
         let waiting = std::mem::take(&mut state.waiting);
-        let free = std::mem::take(&mut state.free);
-        state.taken -= free.len();
+        let free = state.take_idle(|_| true);
         drop(state);
         drop(waiting);
         free
-    }
-
-    /// Drops all idle connections. After one connection has failed, the others have probably failed too.
-    fn drop_idle(&self) {
-        let mut state = lock(&self.state);
-        let free = std::mem::take(&mut state.free);
-        state.taken -= free.len();
-        drop(state);
-        drop(free);
     }
 }
 
@@ -336,18 +316,15 @@ async fn close_idle(shared: Weak<SharedConnections>) {
         let Some(shared) = shared.upgrade() else {
             return;
         };
-        let idle: Vec<IdleConnection> = {
-            let mut state = lock(&shared.state);
-            let idle: Vec<IdleConnection> = state
-                .free
-                .extract_if(.., |free| std::mem::replace(&mut free.was_idle, true))
-                .collect();
-            state.taken -= idle.len();
-            idle
-        };
-        for free in idle {
-            let _ = timeout(SERVER_TIMEOUT, free.connection.close()).await;
-        }
+        let idle =
+            lock(&shared.state).take_idle(|free| std::mem::replace(&mut free.was_idle, true));
+        close_all(idle).await;
+    }
+}
+
+async fn close_all(idle: Vec<IdleConnection>) {
+    for one in idle {
+        let _ = timeout(SERVER_TIMEOUT, one.connection.close()).await;
     }
 }
 
@@ -367,15 +344,9 @@ impl ConnectionPermit {
         if let Some(connection) = self.connection.take() {
             return Ok(connection);
         }
-        let options = adapt_options(
-            self.shared.login.options(),
-            self.shared.link.features(),
-            &SETTINGS,
-        );
-        let opened = timeout(SERVER_TIMEOUT, options.connect())
-            .await
-            .unwrap_or_else(timed_out)?;
-        self.shared.link.note_opened();
+        let SharedConnections { login, link, .. } = &*self.shared;
+        let opened = connect(&adapt_options(login.options(), link.features(), &SETTINGS)).await?;
+        link.note_opened();
         Ok(opened)
     }
 
@@ -429,7 +400,8 @@ impl ConnectionPermit {
 
     /// Reports that the permit's connection has failed. This drops the idle connections, which may have failed too.
     pub(crate) fn lost(&self) {
-        self.shared.drop_idle();
+        let idle = lock(&self.shared.state).take_idle(|_| true);
+        drop(idle);
     }
 }
 
