@@ -13,7 +13,7 @@ use sqlx::postgres::PgRow;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use super::Connections;
-use crate::postgres::background::{SERVER_TIMEOUT, run_to_completion, timed_out, timeout};
+use crate::postgres::background::{SERVER_TIMEOUT, run_to_completion, timeout, within};
 use crate::postgres::encoding::args::{Binds, query};
 use crate::postgres::encoding::decode::each_row;
 use crate::postgres::sql::BY_INDEXES;
@@ -77,9 +77,7 @@ impl<'a> AdminQuery<'a> {
                 let rows = connection.run(|on| query.fetch_all(on)).await?;
                 connection.commit().await.map(|()| rows)
             };
-            timeout(client_timeout, running)
-                .await
-                .unwrap_or_else(timed_out)
+            within(client_timeout, running).await
         });
         let result = ended.await.ok_or_else(|| store.failed(self.what, None))?;
         result.map_err(|error| store.failed(self.what, Some(error)))

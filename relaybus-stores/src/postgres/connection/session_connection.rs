@@ -17,7 +17,9 @@ use sqlx::{AssertSqlSafe, ConnectOptions, Connection, Row};
 use super::login::CurrentOptions;
 use super::pooler::{ServerLink, adapt_options};
 use super::timeline::{Timeline, WAL_FILE, is_denial};
-use crate::postgres::background::{SERVER_TIMEOUT, elapsed_since, instant, timed_out, timeout};
+use crate::postgres::background::{
+    SERVER_TIMEOUT, elapsed_since, instant, timed_out, timeout, within,
+};
 use crate::postgres::encoding::args::{Binds, cache_tid_types, query};
 use crate::postgres::error::{is_stale_plan, needs_new_connection, sqlstate};
 use crate::postgres::sql::BEGIN;
@@ -188,12 +190,8 @@ impl SessionConnection {
         // If no connection can be opened, the next statement must begin a transaction of its own, with its check.
         self.in_transaction = false;
         let mut connection = self.take().await?;
-        let entered = timeout(
-            self.client_timeout(),
-            self.enter(&mut connection, Some(text)),
-        )
-        .await;
-        entered.unwrap_or_else(timed_out)?;
+        let limit = self.client_timeout();
+        within(limit, self.enter(&mut connection, Some(text))).await?;
         self.in_transaction = true;
         self.give_back(connection, Ok(()))
     }
@@ -203,9 +201,7 @@ impl SessionConnection {
     pub(crate) async fn set(&mut self, text: &'static str) -> sqlx::Result<()> {
         let mut connection = self.take().await?;
         let running = sqlx::raw_sql(text).execute(&mut connection);
-        let result = timeout(self.client_timeout(), running)
-            .await
-            .unwrap_or_else(timed_out);
+        let result = within(self.client_timeout(), running).await;
         self.give_back(connection, result).map(|_| ())
     }
 
@@ -226,19 +222,12 @@ impl SessionConnection {
         if let Some(mut connection) = self.connection.take() {
             let is_trusted: bool =
                 self.in_transaction || elapsed_since(self.used_at) < TRUSTED_IDLE;
-            if is_trusted
-                || matches!(
-                    timeout(SERVER_TIMEOUT, connection.ping()).await,
-                    Some(Ok(()))
-                )
-            {
+            if is_trusted || within(SERVER_TIMEOUT, connection.ping()).await.is_ok() {
                 return Ok(connection);
             }
         }
         self.is_new = true;
-        timeout(SERVER_TIMEOUT, self.open())
-            .await
-            .unwrap_or_else(timed_out)
+        within(SERVER_TIMEOUT, self.open()).await
     }
 
     async fn open(&mut self) -> sqlx::Result<PgConnection> {

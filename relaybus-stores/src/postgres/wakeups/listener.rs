@@ -13,11 +13,12 @@ use std::time::Duration;
 use relaybus::Result;
 use relaybus::store::{WakeUp, WatchGuard};
 use sqlx::postgres::{PgConnectOptions, PgListener, PgPoolOptions};
-use sqlx::{ConnectOptions, Executor, Row};
+use sqlx::{Executor, Row};
 
 use super::Wakeups;
 use super::liveness_lock::lock_key;
-use crate::postgres::background::{SERVER_TIMEOUT, lock, sleep, spawn, timeout};
+use crate::postgres::background::{SERVER_TIMEOUT, lock, sleep, spawn, timeout, within};
+use crate::postgres::connection::pooler::connect;
 use crate::postgres::error::sqlstate;
 use crate::waking::WakeTargets;
 
@@ -126,13 +127,9 @@ async fn listen_loop(wakeups: ListenGuard, first: Option<PgListener>) {
             None => {
                 // The connection has been silent, so test it. A read-only connection counts as dead too, because it may
                 // be listening to a former primary on which nothing is published.
-                let result = timeout(SERVER_TIMEOUT, open.fetch_one("SHOW transaction_read_only"))
-                    .await
-                    .and_then(Result::ok);
-                result.is_some_and(|row| {
-                    row.try_get::<String, _>(0)
-                        .is_ok_and(|result| result != "on")
-                })
+                let shown = within(SERVER_TIMEOUT, open.fetch_one("SHOW transaction_read_only"));
+                let value = shown.await.and_then(|row| row.try_get::<String, _>(0));
+                value.is_ok_and(|value| value != "on")
             }
         };
         if !lives {
@@ -149,16 +146,11 @@ impl Wakeups {
     /// Whether a connection can be opened. This connects directly, because a sqlx pool would retry and hide the error
     /// that shows that the server is restarting.
     async fn is_server_up(&self) -> bool {
-        match timeout(SERVER_TIMEOUT, self.login.options().connect()).await {
-            Some(Ok(_)) => true,
-            Some(Err(error)) => {
-                if sqlstate(&error).is_some_and(|code| code == "57P03") {
-                    self.liveness_lock.note_restart();
-                }
-                false
-            }
-            None => false,
+        let opened = connect(&self.login.options()).await;
+        if opened.as_ref().err().and_then(sqlstate).as_deref() == Some("57P03") {
+            self.liveness_lock.note_restart();
         }
+        opened.is_ok()
     }
 
     async fn listen(&self) -> Option<PgListener> {

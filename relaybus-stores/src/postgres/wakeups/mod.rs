@@ -31,8 +31,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use sqlx::AssertSqlSafe;
 use sqlx::postgres::{PgConnectOptions, PgConnection};
-use sqlx::{AssertSqlSafe, ConnectOptions};
 use tokio::sync::Notify;
 
 use self::allowance::Allowance;
@@ -40,9 +40,9 @@ use self::listen_url::ListenUrl;
 pub(super) use self::listener::{start_listening, watch};
 use self::liveness_lock::LivenessLock;
 use self::repeats::Repeats;
-use super::background::{AbortOnDrop, SERVER_TIMEOUT, sleep, spawn, timeout};
+use super::background::{AbortOnDrop, SERVER_TIMEOUT, sleep, spawn, timeout, within};
 use super::connection::login::CurrentOptions;
-use super::connection::pooler::{ServerLink, adapt_options};
+use super::connection::pooler::{ServerLink, adapt_options, connect};
 use crate::background::instant;
 use crate::postgres::background::lock;
 use crate::statements::Statement;
@@ -241,16 +241,6 @@ fn payload(tag: &str, targets: &WakeTargets) -> String {
 }
 
 impl Sending {
-    /// The connect options of the sending connection. It commits asynchronously, because a lost notification only
-    /// delays deliveries until the next poll.
-    fn options(&self) -> PgConnectOptions {
-        adapt_options(
-            self.login.options(),
-            self.link.features(),
-            &[("synchronous_commit", "off")],
-        )
-    }
-
     async fn send(&self, connection: &mut Option<PgConnection>, payload: &str) {
         let was_open: bool = connection.is_some();
         self.send_once(connection, payload).await;
@@ -262,9 +252,10 @@ impl Sending {
 
     async fn send_once(&self, connection: &mut Option<PgConnection>, payload: &str) {
         if connection.is_none() {
-            *connection = timeout(SERVER_TIMEOUT, self.options().connect())
-                .await
-                .and_then(Result::ok);
+            // Commit asynchronously, because a lost notification only delays deliveries until the next poll.
+            let settings = [("synchronous_commit", "off")];
+            let options = adapt_options(self.login.options(), self.link.features(), &settings);
+            *connection = connect(&options).await.ok();
         }
         let Some(open) = connection else { return };
         // Neither the channel name nor the payload can contain a quote, so both are safe to inline. This uses
@@ -274,10 +265,7 @@ impl Sending {
             "SELECT pg_notify('{}', '{payload}')",
             self.channel
         )));
-        if !matches!(
-            timeout(SERVER_TIMEOUT, notify.execute(open)).await,
-            Some(Ok(_))
-        ) {
+        if within(SERVER_TIMEOUT, notify.execute(open)).await.is_err() {
             // Drop the connection. If the notification is lost, workers find the deliveries at their next poll.
             *connection = None;
         }
