@@ -8,6 +8,7 @@
 //!
 //! A session's connection also runs nothing on a server with another timeline: see `lease/failover`.
 
+use std::borrow::Cow;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -108,47 +109,39 @@ impl SessionConnection {
         self.statement_timeout + SERVER_TIMEOUT
     }
 
-    /// The server's timeouts. They end the transaction of a worker that vanishes before its commit or while it receives
-    /// a large claim. That transaction locks the session's row, which would prevent a takeover.
-    fn server_timeouts(&self) -> Vec<(&'static str, String)> {
-        let silence = self.client_timeout().as_millis().to_string();
-        let mut timeouts = vec![
-            (
-                "statement_timeout",
-                self.statement_timeout.as_millis().to_string(),
-            ),
+    /// The session's settings. They make the planner use generic plans and index scans. If the plans depended on table
+    /// statistics, a dispatch cycle could sort an entire backlog.
+    ///
+    /// The timeouts end the transaction of a worker that vanishes before its commit or while it receives a large claim.
+    /// That transaction locks the session's row, which would prevent a takeover.
+    fn settings(&self) -> Vec<(&'static str, Cow<'static, str>)> {
+        let millis = |limit: Duration| Cow::from(limit.as_millis().to_string());
+        let silence = millis(self.client_timeout());
+        let mut settings = vec![
+            ("row_security", self.link.row_security().into()),
+            ("statement_timeout", millis(self.statement_timeout)),
             ("idle_in_transaction_session_timeout", silence.clone()),
         ];
         if self.link.server().has_user_timeout {
-            timeouts.push(("tcp_user_timeout", silence));
+            settings.push(("tcp_user_timeout", silence));
         }
-        timeouts
+        settings.extend(SETTINGS.map(|(name, value)| (name, value.into())));
+        settings
     }
 
-    /// The connect options, with settings that make the planner use generic plans and index scans. If the plans
-    /// depended on table statistics, a dispatch cycle could sort an entire backlog.
     fn options(&self) -> PgConnectOptions {
-        let timeouts = self.server_timeouts();
-        let mut settings = vec![
-            ("default_transaction_isolation", "read committed"),
-            ("row_security", self.link.row_security()),
-        ];
-        settings.extend(timeouts.iter().map(|(name, millis)| (*name, &**millis)));
-        settings.extend(SETTINGS);
+        let own = self.settings();
+        let mut settings = vec![("default_transaction_isolation", "read committed")];
+        settings.extend(own.iter().map(|(name, value)| (*name, &**value)));
         adapt_options(self.login.options(), self.link.features(), &settings)
     }
 
     /// A `BEGIN` that applies the session's timeout and planner settings to one transaction. It is used behind a
     /// connection pooler, which does not pass on settings that are sent at connection startup.
     fn begin(&self) -> String {
-        let mut text = format!(
-            "{BEGIN}; SET LOCAL row_security = {}",
-            self.link.row_security()
-        );
-        let timeouts = self.server_timeouts();
-        let timeouts = timeouts.iter().map(|(name, millis)| (*name, &**millis));
-        for (name, value) in timeouts.chain(SETTINGS) {
-            text.push_str(&format!("; SET LOCAL {name} = {value}"));
+        let mut text = BEGIN.to_owned();
+        for (name, value) in self.settings() {
+            text.extend(["; SET LOCAL ", name, " = ", &value]);
         }
         text
     }
