@@ -84,15 +84,7 @@ impl TransactionState {
 
     /// Creates the initial state for the next transaction on the same connection, whose `BEGIN` was `sent` then.
     pub(crate) fn next(&self, sent: Instant) -> Self {
-        let since = Some(sent);
-        Self::new(
-            &self.holder.locks,
-            self.budget,
-            Origin {
-                since,
-                ..self.origin
-            },
-        )
+        Self::new(&self.holder.locks, self.budget, Origin::since(Some(sent)))
     }
 }
 

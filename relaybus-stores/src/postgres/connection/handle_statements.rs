@@ -81,10 +81,7 @@ impl<'c> PgHandle<'c> {
         match &self.0 {
             Kind::StoreSqlx(_, state) | Kind::StoreClient(_, state) => state.origin,
             Kind::Detached(_) => Origin::now(),
-            Kind::AppSqlx(_) | Kind::AppClient(_) => Origin {
-                since: None,
-                ..Origin::now()
-            },
+            Kind::AppSqlx(_) | Kind::AppClient(_) => Origin::since(None),
         }
     }
 

@@ -3,25 +3,19 @@
 //! An application can rotate passwords and tokens at runtime with the pool's `set_connect_options`. If the store
 //! kept the options from startup, it could not replace a lost connection after a rotation.
 
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, Weak};
 
 use sqlx::postgres::{PgConnectOptions, PgPool};
 
 use crate::background::lock;
 
 /// Provides the pool's current connect options, including the credentials. Clones share their state.
-#[derive(Clone)]
+#[derive(Clone, Debug)]
 pub(crate) struct CurrentOptions {
     pool: PgPool,
-    /// The options that the previous call of [`CurrentOptions::if_changed`] saw.
-    last: Arc<Mutex<Option<Arc<PgConnectOptions>>>>,
-}
-
-/// Hides the password in the options.
-impl std::fmt::Debug for CurrentOptions {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("CurrentOptions").finish_non_exhaustive()
-    }
+    /// The options that the previous call of [`CurrentOptions::if_changed`] saw. The reference is weak, so `Debug` does
+    /// not show their password.
+    last: Arc<Mutex<Weak<PgConnectOptions>>>,
 }
 
 impl CurrentOptions {
@@ -42,9 +36,9 @@ impl CurrentOptions {
     pub(crate) fn if_changed(&self, take: impl FnOnce(PgConnectOptions)) {
         let now = self.pool.connect_options();
         let mut last = lock(&self.last);
-        if !last.as_ref().is_some_and(|last| Arc::ptr_eq(last, &now)) {
+        if !last.ptr_eq(&Arc::downgrade(&now)) {
             take(now.as_ref().clone());
-            *last = Some(now);
+            *last = Arc::downgrade(&now);
         }
     }
 }

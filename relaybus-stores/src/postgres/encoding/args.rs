@@ -41,11 +41,6 @@ impl Binds {
             "integers, text, bytes and their arrays always encode"
         );
     }
-
-    fn with<'t, T: Encode<'t, Postgres> + Type<Postgres>>(mut self, value: T) -> Self {
-        self.push(value);
-        self
-    }
 }
 
 /// Creates a sqlx query from a statement and its parameter values.
@@ -228,9 +223,8 @@ impl Encode<'_, Postgres> for NullTid {
 /// server discard the statement.
 pub(crate) async fn cache_tid_types(connection: &mut PgConnection) -> sqlx::Result<()> {
     sqlx::raw_sql("BEGIN").execute(&mut *connection).await?;
-    let binds = Binds::default().with(NullTid("tid")).with(NullTid("tid[]"));
-    let learn =
-        sqlx::query_with("SELECT $1::tid IS NULL AND $2::tid[] IS NULL", binds.0).persistent(false);
+    let learn = sqlx::query("SELECT $1::tid IS NULL AND $2::tid[] IS NULL").persistent(false);
+    let learn = learn.bind(NullTid("tid")).bind(NullTid("tid[]"));
     learn.fetch_one(&mut *connection).await?;
     sqlx::raw_sql("COMMIT")
         .execute(connection)

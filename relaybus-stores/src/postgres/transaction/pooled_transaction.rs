@@ -84,10 +84,7 @@ impl PooledTransaction {
     /// Undoes any uncommitted work, and returns the connection to the pool. Dropping the future closes the connection.
     pub(super) async fn end(self) {
         let mut open = self.open.into_inner();
-        let origin = Origin {
-            since: Some(self.since),
-            ..Origin::now()
-        };
+        let origin = Origin::since(Some(self.since));
         let ending = async {
             if !self.is_empty {
                 let mut closed = self.pool.close_event();

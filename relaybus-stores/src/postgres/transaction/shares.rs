@@ -36,10 +36,7 @@ pub(crate) struct PoolQuotas {
 }
 
 /// A permit to use one pool connection. Dropping it releases it.
-#[derive(Debug)]
-pub(crate) struct PoolPermit(
-    #[allow(dead_code, reason = "the share is released when it is dropped")] OwnedSemaphorePermit,
-);
+pub(crate) type PoolPermit = OwnedSemaphorePermit;
 
 impl PoolQuotas {
     /// Divides a pool of this many connections among transactional handlers, publishes that may wait for a lock, and
@@ -60,7 +57,9 @@ impl PoolQuotas {
         options: &TransactionOptions,
     ) -> Result<Option<PoolPermit>> {
         if options.completes {
-            self.handler().await.map(Some)
+            let share = Arc::clone(&self.handlers).acquire_owned().await;
+            let closed = |_| Error::lifecycle("the store is closed");
+            share.map(Some).map_err(closed)
         } else if options.is_for_timers && options.lock_timeout.is_none() {
             self.publish().await.map(Some)
         } else {
@@ -68,16 +67,9 @@ impl PoolQuotas {
         }
     }
 
-    async fn handler(&self) -> Result<PoolPermit> {
-        let share = Arc::clone(&self.handlers).acquire_owned().await;
-        share
-            .map(PoolPermit)
-            .map_err(|_| Error::lifecycle("the store is closed"))
-    }
-
     pub(crate) async fn publish(&self) -> Result<PoolPermit> {
         match timeout(CONNECTION_WAIT, Arc::clone(&self.publishes).acquire_owned()).await {
-            Some(Ok(share)) => Ok(PoolPermit(share)),
+            Some(Ok(share)) => Ok(share),
             _ => Err(store_error(STORING, sqlx::Error::PoolTimedOut)),
         }
     }
