@@ -48,7 +48,16 @@ pub(crate) struct SchemaOptions {
     pub(crate) scheduling: bool,
     pub(crate) timers: bool,
     pub(crate) revisions: Vec<Revision>,
-    pub(crate) optional_steps: Vec<Step>,
+}
+
+impl SchemaOptions {
+    /// The schema steps that belong to no revision, including those that the enabled options require.
+    fn optional_steps(&self) -> Vec<Step> {
+        let mut steps = vec![Step::Alter(OPTIONAL_FUNCTIONS.as_str())];
+        steps.extend(SCHEDULING.into_iter().filter(|_| self.scheduling));
+        steps.extend(self.timers.then_some(TIMERS));
+        steps
+    }
 }
 
 /// Creates, verifies and upgrades the stored layout, and caches what this process has found in it.
@@ -502,50 +511,35 @@ pub(super) fn required(revisions: &[Revision]) -> i64 {
     last.map_or(FIRST_REVISION, |(number, _)| number)
 }
 
-/// All steps that upgrade tables from the first schema revision while they are in use, followed by the `optional` steps,
+/// All steps that upgrade tables from the first schema revision while they are in use, followed by the optional steps,
 /// which belong to no revision.
-pub(super) fn upgrade_steps(
-    names: &Names,
-    revisions: &[Revision],
-    optional: &[Step],
-) -> Vec<UpgradeStep> {
+pub(super) fn upgrade_steps(names: &Names, options: &SchemaOptions) -> Vec<UpgradeStep> {
     let mut all: Vec<UpgradeStep> = Vec::new();
-    for (number, steps) in numbered(revisions) {
+    for (number, steps) in numbered(&options.revisions) {
         all.extend(steps.iter().flat_map(|step| step.online(names, number)));
         all.extend(Step::Record(number).online(names, number));
     }
-    all.extend(
-        optional
-            .iter()
-            .flat_map(|step| step.online(names, latest(revisions))),
-    );
+    for step in options.optional_steps() {
+        all.extend(step.online(names, latest(&options.revisions)));
+    }
     all
 }
 
 /// The statements that create the tables, or upgrade older ones, in one transaction.
-pub(super) fn schema_sql(
-    names: &Names,
-    history: bool,
-    revisions: &[Revision],
-    optional: &[Step],
-) -> String {
+pub(super) fn schema_sql(names: &Names, options: &SchemaOptions) -> String {
     let mut text = String::new();
     if names.schema != DEFAULT_SCHEMA {
         // `IF NOT EXISTS` would need the privilege to create schemas even if this one exists.
         text.push_str("DO $$ BEGIN IF to_regnamespace('{schema}') IS NULL THEN CREATE SCHEMA IF NOT EXISTS {schema}; END IF; END $$;\n");
     }
     text.push_str(TABLES);
-    if history {
+    if options.history {
         text.push_str(HISTORY);
     }
-    text.extend(
-        revisions
-            .iter()
-            .flatten()
-            .chain(optional)
-            .map(|step| step.in_one_transaction()),
-    );
-    text.push_str(&Step::Record(latest(revisions)).in_one_transaction());
+    let mut steps: Vec<Step> = options.revisions.concat();
+    steps.extend(options.optional_steps());
+    steps.push(Step::Record(latest(&options.revisions)));
+    text.extend(steps.into_iter().map(Step::in_one_transaction));
     names.fill(&(without_default_grants(&text) + ";\n"))
 }
 

@@ -78,13 +78,7 @@ impl Schema {
         // Existing tables are not created again: `IF NOT EXISTS` would lock them in an order that can
         // deadlock with publishers.
         let missing = if !self.has_own_tables(&mut tx).await? {
-            let builder = &self.options;
-            schema_sql(
-                &self.names,
-                builder.history,
-                &builder.revisions,
-                &builder.optional_steps,
-            )
+            schema_sql(&self.names, &self.options)
         } else if self.options.history {
             self.names.fill(&without_default_grants(HISTORY))
         } else {
