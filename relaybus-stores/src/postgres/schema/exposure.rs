@@ -3,11 +3,9 @@
 use std::collections::BTreeSet;
 
 use relaybus::{Error, Result};
-use sqlx::Row;
 
 use super::Schema;
 use crate::postgres::encoding::args::Binds;
-use crate::postgres::encoding::decode::each_row;
 
 const CHECKING: &str = "check who can access the tables";
 /// The roles that Supabase, PostgREST and Neon use for requests without a login.
@@ -17,13 +15,9 @@ impl Schema {
     pub(super) async fn check_exposure(&self) -> Result<()> {
         let binds = Binds::default().bind("tables", self.names.all_objects().join(" "));
         let binds = binds.bind("roles", ANONYMOUS_ROLES);
-        let rows = self
-            .connections
-            .fetch(CHECKING, &self.sql.exposed_tables, binds)
+        let exposed: Vec<(String, String)> = self
+            .fetch_as(CHECKING, &self.sql.exposed_tables, binds)
             .await?;
-        let exposed: Vec<(String, String)> = each_row(CHECKING, &rows, |row| {
-            Ok((row.try_get(0)?, row.try_get(1)?))
-        })?;
         if exposed.is_empty() {
             return Ok(());
         }

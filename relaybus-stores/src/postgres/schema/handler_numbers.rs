@@ -42,7 +42,7 @@ use std::collections::hash_map::Entry;
 use std::sync::{Arc, PoisonError};
 
 use relaybus::{Error, Result, registry::HandlerId};
-use sqlx::Row;
+use sqlx::{FromRow, Row};
 
 use super::Schema;
 use crate::postgres::background::run_to_completion;
@@ -186,9 +186,7 @@ impl Schema {
             .await?;
             let known = query(&names, Binds::default()).persistent(prepared);
             let rows = tx.run(|on| known.fetch_all(on)).await?;
-            let taken = rows
-                .iter()
-                .map(|row| Ok((row.try_get(0)?, row.try_get(1)?)));
+            let taken = rows.iter().map(<(i16, String)>::from_row);
             let taken = taken.collect::<sqlx::Result<HashMap<i16, String>>>()?;
             let (numbers, names) = assign_numbers(taken, wanted);
             let add = Binds::default().bind("ids", numbers).bind("names", names);

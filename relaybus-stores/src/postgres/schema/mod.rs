@@ -21,11 +21,18 @@ mod upgrade;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, LazyLock, Once, RwLock};
 
+use relaybus::Result;
+use sqlx::FromRow;
+use sqlx::postgres::PgRow;
+
 use self::handler_numbers::NumberCache;
 use super::connection::Connections;
+use super::encoding::args::Binds;
+use super::encoding::decode::each_row;
 use super::sql::{Names, Statements};
 use crate::optional_steps::OptionalSteps;
 use crate::revision::{FIRST_RECORDED, MINIMUM_READER};
+use crate::statements::Statement;
 
 /// The schema that holds the tables unless you choose another.
 pub const DEFAULT_SCHEMA: &str = "public";
@@ -108,6 +115,17 @@ impl Schema {
 
     pub(crate) fn set_can_complete_by_id(&self, can: bool) {
         self.can_complete_by_id.store(can, Ordering::Relaxed);
+    }
+
+    /// Runs a statement on the internal pool, and decodes each row as a tuple. `what` names the operation in errors.
+    async fn fetch_as<T: for<'r> FromRow<'r, PgRow>>(
+        &self,
+        what: &str,
+        statement: &Statement,
+        binds: Binds,
+    ) -> Result<Vec<T>> {
+        let rows = self.connections.fetch(what, statement, binds).await?;
+        each_row(what, &rows, |row| T::from_row(row))
     }
 
     /// Stops the upgrade steps that run in the background.

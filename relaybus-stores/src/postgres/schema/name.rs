@@ -9,7 +9,6 @@ use std::sync::atomic::Ordering;
 use relaybus::__private::Escaped;
 use relaybus::observe::ErrorInfo;
 use relaybus::{Error, Result};
-use sqlx::Row;
 
 use super::{LOCK_TIMEOUT, OPTIONAL_FUNCTIONS, Schema};
 use crate::postgres::connection::handle::RunError;
@@ -22,7 +21,6 @@ const FUNCTIONS: [&str; 2] = [
 ];
 
 /// The result of the statement `functions`.
-#[derive(Default)]
 struct Functions {
     may_complete: bool,
     /// Whether any function uses the tables of another schema.
@@ -81,18 +79,13 @@ impl Schema {
 
     async fn functions(&self) -> Result<Functions> {
         const LOOKING: &str = "look for the store's functions";
-        let rows = self
-            .connections
-            .fetch(LOOKING, &self.sql.functions, Binds::default())
-            .await?;
-        let found: sqlx::Result<Functions> = rows.first().map_or(Ok(Functions::default()), |row| {
-            Ok(Functions {
-                may_complete: row.try_get(0)?,
-                are_outdated: row.try_get(1)?,
-                can_add: row.try_get(2)?,
-            })
-        });
-        found.map_err(|error| store_error(LOOKING, error))
+        let rows = self.fetch_as(LOOKING, &self.sql.functions, Binds::default());
+        let (may_complete, are_outdated, can_add) = rows.await?.pop().unwrap_or_default();
+        Ok(Functions {
+            may_complete,
+            are_outdated,
+            can_add,
+        })
     }
 
     async fn create_functions(&self, texts: &[&str]) -> Result<()> {

@@ -6,11 +6,9 @@
 //! instead of empty results. While a table uses it, each sweep checks the policies again.
 
 use relaybus::{Error, Result};
-use sqlx::Row;
 
 use super::Schema;
 use crate::postgres::encoding::args::Binds;
-use crate::postgres::error::store_error;
 
 const CHECKING: &str = "check the tables for row-level security";
 
@@ -24,17 +22,11 @@ impl Schema {
             tables.retain(|table| *table != timers);
         }
         let binds = Binds::default().bind("tables", tables.join(" "));
-        let rows = self
-            .connections
-            .fetch(CHECKING, &self.sql.row_security, binds)
+        let rows: Vec<(String, bool)> = self
+            .fetch_as(CHECKING, &self.sql.row_security, binds)
             .await?;
-        for row in &rows {
-            let read = || Ok((row.try_get(0)?, row.try_get(1)?));
-            let (table, shows_all): (String, bool) =
-                read().map_err(|error| store_error(CHECKING, error))?;
-            if !shows_all {
-                return Err(hidden(&table));
-            }
+        if let Some((table, _)) = rows.iter().find(|(_, shows_all)| !shows_all) {
+            return Err(hidden(table));
         }
         self.connections.link().set_row_security(!rows.is_empty());
         Ok(!rows.is_empty())

@@ -242,21 +242,16 @@ impl Schema {
     pub(crate) async fn has_table(&self, suffix: &str) -> Result<bool> {
         const LOOKING: &str = "look for the tables";
         let binds = Binds::default().bind("table", self.names.table(suffix));
-        let rows = self
-            .connections
-            .fetch(LOOKING, &self.sql.table_exists, binds)
-            .await?;
-        let Some(row) = rows.first() else {
+        let rows = self.fetch_as::<(bool, String)>(LOOKING, &self.sql.table_exists, binds);
+        let Some((exists, encoding)) = rows.await?.pop() else {
             return Ok(false);
         };
-        let failed = |error| store_error(LOOKING, error);
-        let encoding: String = row.try_get(1).map_err(failed)?;
         if !ENCODINGS.contains(&&*encoding) {
             return Err(Error::configuration(format!(
                 "the database has the encoding {encoding}, which cannot store all Unicode text: create a database with the encoding UTF8"
             )));
         }
-        row.try_get(0).map_err(failed)
+        Ok(exists)
     }
 
     /// Whether the store's tables exist. Rejects tables with another layout under the same names, before
@@ -264,24 +259,17 @@ impl Schema {
     async fn has_own_tables(&self, connection: &mut Pooled) -> Result<bool> {
         let names = &self.names;
         let failed = |error| store_error("inspect the existing tables", error);
-        let tables = sqlx::query(
+        let tables = sqlx::query_as(
             "SELECT c.relname::text, array_to_string(ARRAY(SELECT a.attname FROM pg_attribute a WHERE a.attrelid = c.oid AND a.attnum > 0 AND NOT a.attisdropped ORDER BY a.attnum), ', ') \
              FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace WHERE n.nspname = $1 AND c.relkind IN ('r', 'p', 'v', 'f') AND starts_with(c.relname::text, $2)",
         )
         .persistent(self.connections.prepared())
         .bind(&names.schema)
         .bind(&names.prefix);
-        let rows = connection
-            .run(|on| tables.fetch_all(on))
-            .await
-            .map_err(failed)?;
-        let mut found = Vec::new();
-        for row in &rows {
-            let (table, columns): (String, String) = (
-                row.try_get(0).map_err(failed)?,
-                row.try_get(1).map_err(failed)?,
-            );
-            found.push((table.replacen(&names.prefix, "", 1), columns));
+        let found = connection.run(|on| tables.fetch_all(on)).await;
+        let mut found: Vec<(String, String)> = found.map_err(failed)?;
+        for (table, _) in &mut found {
+            *table = table.replacen(&names.prefix, "", 1);
         }
         let has = |suffix: &str| found.iter().any(|(table, _)| table == suffix);
         if has("meta") {
