@@ -166,7 +166,9 @@ impl Templates {
                     };
                     if times > 0 {
                         let inner = self.expand(inner, parts)?;
-                        repeat(&mut text, &inner, part, times, between.trim_matches('"'));
+                        text.push_str(
+                            &repeated(&inner, part, times).join(between.trim_matches('"')),
+                        );
                     }
                     behind
                 }
@@ -221,15 +223,11 @@ impl Templates {
             end = start + 1 + name.len();
         }
         numbered.push_str(&text[end..]);
-        let compared = if cfg!(debug_assertions) {
-            named
-        } else {
-            Vec::new()
-        };
+        let compared = named.into_iter().filter(|_| cfg!(debug_assertions));
         Statement {
             name,
             text: numbered.into(),
-            binds: compared.into_iter().map(without_index).collect(),
+            binds: compared.map(without_index).collect(),
         }
     }
 
@@ -257,14 +255,9 @@ impl Template {
         let binds = lines
             .lines()
             .filter_map(|line| line.strip_prefix("-- binds: "));
-        let mut body = String::with_capacity(lines.len());
-        for line in lines
-            .lines()
-            .filter(|line| !line.trim_start().starts_with("--"))
-        {
-            body.push_str(line);
-            body.push('\n');
-        }
+        let is_sql = |line: &&str| !line.trim_start().starts_with("--");
+        let sql = lines.lines().filter(is_sql);
+        let body: String = sql.flat_map(|line| [line, "\n"]).collect();
         Self {
             name: name.trim(),
             body: with_tables(&body, table),
@@ -274,7 +267,7 @@ impl Template {
 }
 
 /// Replaces each placeholder such as `{events}` with the name that `table` returns for it.
-fn with_tables(body: &str, table: &impl Fn(&str) -> String) -> String {
+pub(crate) fn with_tables(body: &str, table: &impl Fn(&str) -> String) -> String {
     let mut text = String::with_capacity(body.len());
     let mut rest = body;
     while let Some((before, tag)) = rest.split_once('{') {
@@ -294,16 +287,12 @@ fn with_tables(body: &str, table: &impl Fn(&str) -> String) -> String {
     text
 }
 
-/// Appends the section `inner` to `text`, `times` times. The parameters of the section get the index of the repetition,
-/// so that `:rows.id` becomes `:rows.0.id`, `:rows.1.id` and so on.
-fn repeat(text: &mut String, inner: &str, part: &str, times: usize, between: &str) {
+/// Returns `times` copies of the section `inner`. The parameters of the section get the index of the repetition, so
+/// that `:rows.id` becomes `:rows.0.id`, `:rows.1.id` and so on.
+fn repeated(inner: &str, part: &str, times: usize) -> Vec<String> {
     let own = format!(":{part}.");
-    for index in 0..times {
-        if index > 0 {
-            text.push_str(between);
-        }
-        text.push_str(&inner.replace(&own, &format!("{own}{index}.")));
-    }
+    let copy = |index: usize| inner.replace(&own, &format!("{own}{index}."));
+    (0..times).map(copy).collect()
 }
 
 /// Whether `word` refers to the parameter `name`. `word` is an entry of a template's `-- binds:` line, which sets the

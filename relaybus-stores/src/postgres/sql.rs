@@ -9,9 +9,10 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use relaybus::store::ORIGINAL_ID;
 use relaybus::store::operate::FAILURES_KEPT;
 
+use super::encoding::args::{key_hash, key_lock_id};
 use super::encoding::limits::MAX_EVENT_BYTES;
 use crate::queue_sql;
-use crate::statements::{Templates, statements};
+use crate::statements::{Templates, statements, with_tables};
 
 /// Begins a transaction with an explicit isolation level, because the connection may have any default.
 pub(super) const BEGIN: &str = "BEGIN ISOLATION LEVEL READ COMMITTED";
@@ -104,28 +105,31 @@ impl Names {
 
     /// Replaces the placeholders in `text`, such as `{events}`, with this store's object names and constants.
     pub(super) fn fill(&self, text: &str) -> String {
-        let mut filled = text.replace("{schema}", &format!("\"{}\"", self.schema));
-        for (word, suffix) in TABLES {
-            filled = filled.replace(&format!("{{{word}}}"), &self.table(suffix));
+        with_tables(text, &|word| self.value_of(word))
+    }
+
+    /// Returns what the placeholder `word` stands for. An unknown word is literal SQL, and keeps its braces.
+    fn value_of(&self, word: &str) -> String {
+        let suffix_in =
+            |names: &[(&str, &'static str)]| Some(names.iter().find(|name| name.0 == word)?.1);
+        match word {
+            _ if let Some(suffix) = suffix_in(&TABLES) => self.table(suffix),
+            _ if let Some(suffix) = suffix_in(&INDEXES) => format!("\"{}{suffix}\"", self.prefix),
+            "schema" => format!("\"{}\"", self.schema),
+            "numbers_literal" | "subscriptions_version_literal" => {
+                let sequence: String = self.table(word.trim_end_matches("_literal"));
+                format!("'{sequence}'::regclass")
+            }
+            "channel_literal" => format!("'{}'", self.channel()),
+            "lock_class" => self.lock_class().to_string(),
+            "most_key_locks" => MAX_KEY_LOCKS.to_string(),
+            "max_event_bytes" => MAX_EVENT_BYTES.to_string(),
+            "failures_kept" => FAILURES_KEPT.to_string(),
+            "original_id" => ORIGINAL_ID.to_owned(),
+            "queue_of_headers" => queue_sql::queue_of("headers"),
+            "tenant_of_headers" => queue_sql::tenant_of("headers"),
+            _ => format!("{{{word}}}"),
         }
-        for (word, suffix) in INDEXES {
-            filled = filled.replace(
-                &format!("{{{word}}}"),
-                &format!("\"{}{suffix}\"", self.prefix),
-            );
-        }
-        for sequence in ["numbers", "subscriptions_version"] {
-            let literal = format!("'{}'::regclass", self.table(sequence));
-            filled = filled.replace(&format!("{{{sequence}_literal}}"), &literal);
-        }
-        filled
-            .replace("{channel_literal}", &format!("'{}'", self.channel()))
-            .replace("{lock_class}", &self.lock_class().to_string())
-            .replace("{most_key_locks}", &MAX_KEY_LOCKS.to_string())
-            .replace("{max_event_bytes}", &MAX_EVENT_BYTES.to_string())
-            .replace("{original_id}", ORIGINAL_ID)
-            .replace("{queue_of_headers}", &queue_sql::queue_of("headers"))
-            .replace("{tenant_of_headers}", &queue_sql::tenant_of("headers"))
     }
 
     /// The `LISTEN`/`NOTIFY` channel for wake-ups. A name of more than 63 bytes is replaced with a hash, because
@@ -135,17 +139,14 @@ impl Names {
         if name.len() <= 63 {
             name
         } else {
-            format!(
-                "relaybus_{:016x}",
-                super::encoding::args::key_hash(&name).cast_unsigned()
-            )
+            format!("relaybus_{:016x}", key_hash(&name).cast_unsigned())
         }
     }
 
     /// The first of the two integers that identify each advisory lock that a publisher takes on an ordering key. It is
     /// a hash of the schema and the table prefix, so that stores in one database do not block each other.
     pub(super) fn lock_class(&self) -> i32 {
-        super::encoding::args::key_lock_id(super::encoding::args::key_hash(&format!(
+        key_lock_id(key_hash(&format!(
             "relaybus keys {}.{}",
             self.schema, self.prefix
         )))
@@ -401,18 +402,8 @@ impl Deref for Statements {
 /// Loads the SQL templates and fills in the store's table names. The optional sections (`{#part} .. {/part}`) that
 /// `parts` lists are included in every statement.
 pub(super) fn templates(names: &Names, history: bool, parts: &[&'static str]) -> Templates {
-    Templates::new(
-        &FILES,
-        parts
-            .iter()
-            .copied()
-            .chain(history.then_some("history"))
-            .collect(),
-        |word| match word {
-            "failures_kept" => FAILURES_KEPT.to_string(),
-            table => names.fill(&format!("{{{table}}}")),
-        },
-    )
+    let always = parts.iter().copied().chain(history.then_some("history"));
+    Templates::new(&FILES, always.collect(), |word| names.value_of(word))
 }
 
 #[cfg(test)]
