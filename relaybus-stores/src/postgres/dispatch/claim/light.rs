@@ -18,7 +18,7 @@ use relaybus::Result;
 use relaybus::store::{ClaimRequest, TurnRequest};
 
 use super::result::{Completions, TurnResult};
-use super::statement::{ids_of, int, read_picked, running_keys, scan_binds};
+use super::statement::{ids_of, int, key_binds, named_keys, read_picked, running_keys, scan_binds};
 use crate::postgres::dispatch::Sessions;
 use crate::postgres::dispatch::lease::session::{Held, PostgresSession};
 use crate::postgres::dispatch::scan::key_marks::Key;
@@ -49,10 +49,7 @@ impl Sessions {
         let running: Vec<Key> = running_keys(session, ended)
             .filter(|(handler, _)| handlers.contains(handler))
             .collect();
-        let continued = plan
-            .continued
-            .iter()
-            .map(|one| (session.handlers[one.handler].id, one.key));
+        let continued = named_keys(session, plan);
         let named: Vec<Key> = running.iter().copied().chain(continued).collect();
         // While vacuum is held back, only the full claim can skip a key's dead index entries.
         let reads_keys =
@@ -72,7 +69,8 @@ impl Sessions {
             let mut binds = binds.bind("own", held_after_cursors(session, scans));
             if reads_keys {
                 let slots = Vec::from_iter(scans.iter().map(|scan| int(scan.slots)));
-                binds = key_binds(binds, session, &running, &named).bind("slots", slots);
+                let (running, named) = (running.iter().copied(), named.iter().copied());
+                binds = key_binds(binds, session, running, named).bind("slots", slots);
             }
             scan_binds(binds, session, claim, scans, plan.light_keyed_limit())
         };
@@ -119,17 +117,6 @@ impl Sessions {
             unreadable,
         })))
     }
-}
-
-fn key_binds(binds: Binds, session: &PostgresSession, running: &[Key], named: &[Key]) -> Binds {
-    let busy = running.iter().copied().chain(session.paused_keys());
-    let (busy_handlers, busy_keys): (Vec<i16>, Vec<i64>) = busy.unzip();
-    let (on_handlers, on_keys): (Vec<i16>, Vec<i64>) = named.iter().copied().unzip();
-    binds
-        .bind("busy_handlers", busy_handlers)
-        .bind("busy_keys", busy_keys)
-        .bind("on_handlers", on_handlers)
-        .bind("on_keys", on_keys)
 }
 
 /// Returns the ids that the scan of unkeyed deliveries must exclude. A claim does not change a delivery's row, so the

@@ -153,10 +153,7 @@ impl Sessions {
         session: &mut PostgresSession,
         plan: &ScanPlan,
     ) -> Result<Vec<String>> {
-        let named = plan.continued.iter();
-        let mut keys: Vec<Key> = named
-            .map(|one| (session.handlers[one.handler].id, one.key))
-            .collect();
+        let mut keys: Vec<Key> = named_keys(session, plan).collect();
         if plan.handlers.iter().any(HandlerScan::scans_keyed) {
             let (rows, ats, ids) = range_binds(&plan.handlers, |scan| scan.keyed);
             let binds: Binds = Binds::default()
@@ -251,6 +248,29 @@ pub(super) fn scan_binds(
         .bind("bytes", long(claim.bytes))
 }
 
+/// Adds the binds for the keys that a claim must skip, which are `running` or paused, and for those that it looks up.
+pub(super) fn key_binds(
+    binds: Binds,
+    session: &PostgresSession,
+    running: impl Iterator<Item = Key>,
+    named: impl Iterator<Item = Key>,
+) -> Binds {
+    let busy = running.chain(session.paused_keys());
+    let (busy_handlers, busy_keys): (Vec<i16>, Vec<i64>) = busy.unzip();
+    let (on_handlers, on_keys): (Vec<i16>, Vec<i64>) = named.unzip();
+    binds
+        .bind("busy_handlers", busy_handlers)
+        .bind("busy_keys", busy_keys)
+        .bind("on_handlers", on_handlers)
+        .bind("on_keys", on_keys)
+}
+
+/// The keys that the claim continues, with the numbers of their handlers.
+pub(super) fn named_keys(session: &PostgresSession, plan: &ScanPlan) -> impl Iterator<Item = Key> {
+    let keys = plan.continued.iter();
+    keys.map(|one| (session.handlers[one.handler].id, one.key))
+}
+
 /// The keys whose runs stay in flight after this cycle.
 pub(super) fn running_keys(
     session: &PostgresSession,
@@ -281,21 +301,14 @@ fn claim_binds(
     claim: &ClaimRequest<'_>,
     plan: &ScanPlan,
 ) -> Binds {
-    let busy = running_keys(session, ended).chain(session.paused_keys());
-    let (busy_handlers, busy_keys): (Vec<i16>, Vec<i64>) = busy.unzip();
-    let continued = || plan.continued.iter();
-    let on_handlers = continued().map(|key| session.handlers[key.handler].id);
-    let (on_keys, on_after): (Vec<i64>, Vec<i64>) =
-        continued().map(|key| (key.key, key.after)).unzip();
+    let running = running_keys(session, ended);
+    let on_after: Vec<i64> = plan.continued.iter().map(|key| key.after).collect();
     let slots = plan.handlers.iter().map(|scan| int(scan.slots));
     let binds = binds
         .bind("late", ended.late.as_slice())
         .bind("run_length", int(claim.run_length.max(1)))
-        .bind("run_budget", int(run_budget(claim)))
-        .bind("busy_handlers", busy_handlers)
-        .bind("busy_keys", busy_keys)
-        .bind("on_handlers", Vec::from_iter(on_handlers))
-        .bind("on_keys", on_keys)
+        .bind("run_budget", int(run_budget(claim)));
+    let binds = key_binds(binds, session, running, named_keys(session, plan))
         .bind("on_after", on_after)
         .bind("slots", Vec::from_iter(slots));
     scan_binds(binds, session, claim, &plan.handlers, plan.keyed_limit())

@@ -82,15 +82,9 @@ impl SettledRow {
     fn of(lease: &Lease, (tid, held): (Tid, bool), verdict: &Verdict, now: Timestamp) -> Self {
         let mut joins = None;
         let (charge, dead, due, error) = match verdict {
-            Verdict::Reschedule { due_at, error } => {
-                (1, false, Some(Time::from(*due_at)), Some(error.clone()))
-            }
-            Verdict::Postpone { due_at, error } => {
-                (0, false, Some(Time::from(*due_at)), Some(error.clone()))
-            }
-            Verdict::Bury { error, charge } => {
-                (i32::from(*charge), true, None, Some(error.clone()))
-            }
+            Verdict::Reschedule { due_at, error } => (1, false, Some(*due_at), Some(error)),
+            Verdict::Postpone { due_at, error } => (0, false, Some(*due_at), Some(error)),
+            Verdict::Bury { error, charge } => (i32::from(*charge), true, None, Some(error)),
             Verdict::Release => (0, false, None, None),
             // The lane's owner may have scanned past the old due time.
             Verdict::Join { key } => {
@@ -99,10 +93,10 @@ impl SettledRow {
                     lane: lane_of(key.as_str()),
                     was_due_at: lease.due_at,
                 });
-                (0, false, Some(Time::from(now)), None)
+                (0, false, Some(now), None)
             }
         };
-        let dead_letter_error = error.as_deref().filter(|_| dead);
+        let dead_letter_error = error.filter(|_| dead);
         Self {
             id: lease.position,
             tid,
@@ -110,9 +104,9 @@ impl SettledRow {
             charge,
             dead,
             may_park: false,
-            due,
+            due: due.map(Time::from),
             error_id: dead_letter_error.map(|error| ErrorId::of(&lease.handler, error).0),
-            error,
+            error: error.cloned(),
             joins,
             held,
         }
