@@ -41,14 +41,18 @@ struct SettledRow<'a> {
     parks: bool,
 }
 
-impl SettledRow<'_> {
-    fn binds(&self) -> Binds {
-        Binds::default()
-            .with("handler", self.handler)
-            .with("due_at", self.due_at)
-            .with("seq", self.seq)
-            .with("session", self.session)
-            .with("claims", self.claims)
+impl<'a> SettledRow<'a> {
+    fn of(settlement: &'a Settlement, session: &SqliteSession) -> Self {
+        let lease = &settlement.lease;
+        Self {
+            handler: lease.handler.as_str(),
+            due_at: lease.due_at.as_micros(),
+            seq: lease.position,
+            session: lease.token.epoch,
+            claims: lease.token.claims,
+            key: lease.key.as_ref().map(|key| key.as_str()),
+            parks: settlement.may_park && session.parks(lease.handler.as_str()),
+        }
     }
 }
 
@@ -68,7 +72,8 @@ impl Sessions {
         let count: usize = settlements.iter().filter(|one| !is_join(one)).count();
         let others = settlements.iter().filter(|one| !is_join(one)).enumerate();
         let calls = others.map(|(index, one)| {
-            self.settle_call(session, one, now, CallPosition::of(index, count))
+            let row = SettledRow::of(one, session);
+            self.settle_call(&row, &one.verdict, now, CallPosition::of(index, count))
         });
         let (calls, mut results): (Vec<Call>, _) = (calls.collect(), Vec::new());
         if count > 0 {
@@ -106,89 +111,41 @@ impl Sessions {
         Ok(settled)
     }
 
+    /// Builds the SQL script that ends a claim. The template `bury` dead-letters the delivery, and `reschedule` makes it
+    /// pending again, at `free_at` or else immediately. If the delivery has a key, the script also makes the key's
+    /// earliest pending delivery its head.
     fn settle_call(
         &self,
-        session: &SqliteSession,
-        settlement: &Settlement,
+        row: &SettledRow<'_>,
+        verdict: &Verdict,
         now: Timestamp,
         position: CallPosition,
     ) -> Call {
-        let lease = &settlement.lease;
-        let row = SettledRow {
-            handler: lease.handler.as_str(),
-            due_at: lease.due_at.as_micros(),
-            seq: lease.position,
-            session: lease.token.epoch,
-            claims: lease.token.claims,
-            key: lease.key.as_ref().map(|key| key.as_str()),
-            parks: settlement.may_park && session.parks(lease.handler.as_str()),
-        };
-        match &settlement.verdict {
+        let (text, free_at, charge, error) = match verdict {
             Verdict::Reschedule { due_at, error } => {
-                self.reschedule(&row, Some(*due_at), 1, Some(error), now, position)
+                ("reschedule", Some(due_at), true, Some(error))
             }
-            Verdict::Postpone { due_at, error } => {
-                self.reschedule(&row, Some(*due_at), 0, Some(error), now, position)
-            }
-            Verdict::Release | Verdict::Join { .. } => {
-                self.reschedule(&row, None, 0, None, now, position)
-            }
-            Verdict::Bury { error, charge } => {
-                self.dead_letter_call(&row, i64::from(*charge), error, now, position)
-            }
+            Verdict::Postpone { due_at, error } => ("reschedule", Some(due_at), false, Some(error)),
+            Verdict::Release | Verdict::Join { .. } => ("reschedule", None, false, None),
+            Verdict::Bury { error, charge } => ("bury", None, *charge, Some(error)),
+        };
+        let mut binds = Binds::default()
+            .with("handler", row.handler)
+            .with("due_at", row.due_at)
+            .with("seq", row.seq)
+            .with("session", row.session)
+            .with("claims", row.claims);
+        if !matches!(verdict, Verdict::Bury { .. }) {
+            binds.push("free_at", free_at.map(|at| at.as_micros()));
         }
-    }
-
-    /// Builds the call that makes a delivery pending again. It becomes due at `due_at`, or immediately if that is
-    /// `None`. `charge` is the number of attempts to count, 0 or 1.
-    fn reschedule(
-        &self,
-        row: &SettledRow<'_>,
-        due_at: Option<Timestamp>,
-        charge: i64,
-        error: Option<&str>,
-        now: Timestamp,
-        position: CallPosition,
-    ) -> Call {
-        let binds = row
-            .binds()
-            .with("free_at", due_at.map(Timestamp::as_micros))
-            .with("charge", charge)
-            .with("error", error)
-            .with("failure", error.map(|error| Failure::line(now, error)))
-            .with("now", now.as_micros());
-        self.settlement_call("reschedule", row, binds, position)
-    }
-
-    fn dead_letter_call(
-        &self,
-        row: &SettledRow<'_>,
-        charge: i64,
-        error: &str,
-        now: Timestamp,
-        position: CallPosition,
-    ) -> Call {
-        let error_id = ErrorId::of(&HandlerId::stored(row.handler.to_owned()), error);
-        let binds = row
-            .binds()
-            .with("charge", charge)
-            .with("error", error)
-            .with("error_id", error_id.0)
-            .with("failure", Failure::line(now, error))
-            .with("now", now.as_micros());
-        self.settlement_call("bury", row, binds, position)
-    }
-
-    /// Builds the SQL script that ends a claim, from the template named `text`: `reschedule` makes the delivery pending
-    /// again, and `bury` dead-letters it. If the delivery has a key, the script also makes the key's earliest pending
-    /// delivery its head.
-    fn settlement_call(
-        &self,
-        text: &'static str,
-        row: &SettledRow<'_>,
-        mut binds: Binds,
-        position: CallPosition,
-    ) -> Call {
+        binds.push("charge", i64::from(charge));
+        binds.push("error", error.map(String::as_str));
+        if let Verdict::Bury { error, .. } = verdict {
+            let handler = HandlerId::stored(row.handler.to_owned());
+            binds.push("error_id", ErrorId::of(&handler, error).0);
+        }
+        binds.push("failure", error.map(|error| Failure::line(now, error)));
+        binds.push("now", now.as_micros());
         if let Some(key) = row.key {
             binds.push("keys.handler", row.handler);
             binds.push("keys.key", key);
@@ -226,7 +183,8 @@ impl Sessions {
                 key: delivery.key.as_deref(),
             };
             let position = CallPosition::of(index, unreadable.len());
-            self.dead_letter_call(&row, 0, &error.to_json(), now, position)
+            let (error, charge) = (error.to_json(), false);
+            self.settle_call(&row, &Verdict::Bury { error, charge }, now, position)
         });
         self.db
             .connections
