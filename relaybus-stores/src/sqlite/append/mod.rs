@@ -22,7 +22,7 @@ use std::sync::Arc;
 use relaybus::event::{EventId, EventType};
 use relaybus::store::{AppendBatch, AppendOutcome, Appended, ERASED_HEADERS, NewEvent, StoredCopy};
 use relaybus::{Error, Result, clock::Timestamp};
-use sqlx::Row;
+use sqlx::FromRow;
 use sqlx::sqlite::SqliteConnection;
 
 use self::shared_commits::SharedCommits;
@@ -302,24 +302,20 @@ impl Publisher {
                 return Ok(FollowUp::Nothing);
             }
         };
-        let added =
-            usize::try_from(self.db.connections.column(row.try_get::<i64, _>(0))?).unwrap_or(0);
+        let found: (i64, &str, &str, &str, i64, bool) =
+            self.db.connections.column(FromRow::from_row(row))?;
+        let (added, event_type, source, payload, occurred_at, has_alias) = found;
+        let added = usize::try_from(added).unwrap_or(0);
         appended.outcomes.push(AppendOutcome::Known { added });
-        let copy = StoredCopy::new(
-            self.db.connections.column(row.try_get(1))?,
-            self.db.connections.column(row.try_get(2))?,
-            self.db.connections.column(row.try_get(3))?,
-            Timestamp::from_micros(self.db.connections.column(row.try_get(4))?),
-        );
-        Ok(
-            if self.db.connections.column(row.try_get(5))? || event.needs_alias(&copy)? {
-                FollowUp::Alias
-            } else if added > 0 && event.alias.is_some() {
-                FollowUp::Handlers(event)
-            } else {
-                FollowUp::Nothing
-            },
-        )
+        let occurred_at = Timestamp::from_micros(occurred_at);
+        let copy = StoredCopy::new(event_type, source, payload, occurred_at);
+        Ok(if has_alias || event.needs_alias(&copy)? {
+            FollowUp::Alias
+        } else if added > 0 && event.alias.is_some() {
+            FollowUp::Handlers(event)
+        } else {
+            FollowUp::Nothing
+        })
     }
 }
 

@@ -9,7 +9,7 @@ use std::path::Path;
 
 use relaybus::{Error, Result};
 use sqlx::sqlite::{SqliteConnectOptions, SqliteConnection};
-use sqlx::{AssertSqlSafe, ConnectOptions, Connection, Executor, Row};
+use sqlx::{AssertSqlSafe, ConnectOptions, Connection, Executor, FromRow};
 
 use crate::sqlite::connection::call::{Call, rows, run};
 use crate::sqlite::encoding::args::Binds;
@@ -45,12 +45,8 @@ pub(crate) async fn read_objects(
     rows(&outcomes)
         .iter()
         .map(|row| {
-            let name = row.try_get(0)?;
-            let object = Object {
-                kind: row.try_get(1)?,
-                definition: row.try_get(2)?,
-            };
-            Ok((name, object))
+            let (name, kind, definition) = FromRow::from_row(row)?;
+            Ok((name, Object { kind, definition }))
         })
         .collect()
 }

@@ -10,7 +10,7 @@ use relaybus::Result;
 use relaybus::registry::HandlerId;
 use relaybus::store::operate::ErrorId;
 use sqlx::sqlite::SqliteConnection;
-use sqlx::{AssertSqlSafe, Executor, Row};
+use sqlx::{AssertSqlSafe, Executor, FromRow, Row};
 
 use super::Schema;
 use crate::background::{elapsed_since, instant, sleep};
@@ -106,12 +106,10 @@ impl Schema {
             }
             let mut delayed: Vec<String> = Vec::new();
             for row in rows(&found) {
-                handler = self.connections.column(row.try_get(0))?;
-                (due_at, seq) = (
-                    self.connections.column(row.try_get(1))?,
-                    self.connections.column(row.try_get(2))?,
-                );
-                if self.connections.column(row.try_get(3))? {
+                let is_delayed: bool;
+                (handler, due_at, seq, is_delayed) =
+                    self.connections.column(FromRow::from_row(row))?;
+                if is_delayed {
                     delayed.push(format!("[{},{due_at},{seq}]", JsonText(&handler)));
                 }
             }
@@ -135,10 +133,7 @@ impl Schema {
             }
             let mut ids: Vec<String> = Vec::new();
             for row in rows(&found) {
-                (seq, handler) = (
-                    self.connections.column(row.try_get(0))?,
-                    self.connections.column(row.try_get(1))?,
-                );
+                (seq, handler) = self.connections.column(FromRow::from_row(row))?;
                 let error =
                     String::from_utf8_lossy(self.connections.column(row.try_get_unchecked(2))?);
                 let ErrorId(id) = ErrorId::of(&HandlerId::stored(handler.clone()), &error);

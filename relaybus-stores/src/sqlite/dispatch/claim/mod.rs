@@ -39,7 +39,7 @@ use relaybus::store::{
     ClaimRequest, Completed, HandlerSlots, PauseSet, Settled, Turn, TurnRequest,
 };
 use relaybus::{Result, clock::Timestamp, registry::HandlerId};
-use sqlx::Row;
+use sqlx::FromRow;
 
 use super::Sessions;
 use super::lease::session::{LastClaim, SqliteSession};
@@ -182,13 +182,12 @@ impl Sessions {
                     .column(super::lease::paused::read(&outcomes))?,
             );
         }
-        let (alive, due): (bool, Option<String>) = match rows(&outcomes).first() {
-            Some(row) => self.db.connections.column(
-                row.try_get(0)
-                    .and_then(|alive| Ok((alive, row.try_get(1)?))),
-            )?,
-            None => (false, None),
-        };
+        let row = rows(&outcomes).first().map(FromRow::from_row);
+        let (alive, due): (bool, Option<String>) = self
+            .db
+            .connections
+            .column(row.transpose())?
+            .unwrap_or_default();
         if alive {
             Ok(due.map(HandlerId::stored))
         } else {

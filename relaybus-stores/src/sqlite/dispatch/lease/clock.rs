@@ -29,7 +29,7 @@ use std::time::{Duration, Instant};
 
 use relaybus::store::TurnRequest;
 use relaybus::{Result, clock::Timestamp};
-use sqlx::Row;
+use sqlx::FromRow;
 
 use crate::background::elapsed_since;
 use crate::sqlite::connection::call::rows;
@@ -124,13 +124,12 @@ impl Sessions {
                 .connections
                 .read(&self.db.sql.fixed.late, binds(soon))
                 .await?;
-            let flag = |column: usize| {
-                let row = rows(&late).first();
-                self.db
-                    .connections
-                    .column(row.map_or(Ok(false), |row| row.try_get::<bool, _>(column)))
-            };
-            let (is_late, has_late_followers) = (flag(0)?, flag(1)?);
+            let flags = rows(&late).first().map(FromRow::from_row);
+            let (is_late, has_late_followers): (bool, bool) = self
+                .db
+                .connections
+                .column(flags.transpose())?
+                .unwrap_or_default();
             if went_back || is_late || has_late_followers {
                 clock.recheck_until = Some(request.steady.after(RECHECK_PERIOD));
             }

@@ -5,8 +5,8 @@ use std::time::{Duration, Instant};
 
 use relaybus::store::{AfterCrash, Turn, TurnRequest};
 use relaybus::{Result, clock::Timestamp};
-use sqlx::Row;
 use sqlx::sqlite::SqliteRow;
+use sqlx::{FromRow, Row};
 
 use super::paused;
 use super::release::{ReleaseReason, RowToRelease};
@@ -78,7 +78,7 @@ impl Sessions {
                 self.handle_schema_change(session, request, version.unwrap_or(0))
                     .await?;
                 let newest = state.get(1).and_then(|outcome| outcome.rows.first());
-                let newest = newest.map(|row| Ok((row.try_get(0)?, row.try_get(1)?)));
+                let newest = newest.map(FromRow::from_row);
                 let newest: Option<(i64, i64)> = self.db.connections.column(newest.transpose())?;
                 let newest = newest.map(|(stored, seq)| (Timestamp::from_micros(stored), seq));
                 self.handle_clock_jump(&mut session.clock, request, newest, began)
@@ -185,9 +185,7 @@ impl Sessions {
         let limit = request.steady.before(TAKEOVER_MARGIN).as_micros();
         overdue.retain(|id| others.iter().any(|row| row.try_get(0).ok() == Some(id)));
         for row in others {
-            let id: i64 = row.try_get(0)?;
-            let owner: String = row.try_get(1)?;
-            let expires_at: i64 = row.try_get(2)?;
+            let (id, owner, expires_at): (i64, String, i64) = FromRow::from_row(row)?;
             let is_fenced = expires_at < 0;
             let may_be_late = || {
                 (grace.covers(request.steady) && self.liveness_locks.may_be_alive(&owner))
