@@ -35,7 +35,6 @@ use super::sql::{CallPosition, Sql};
 use crate::lent::is_store_transaction;
 use crate::rejections::{is_rejected_append, without_transaction};
 use crate::sqlite::encoding::args::{Binds, encode_id, json_list};
-use crate::statements::Statement;
 
 /// The maximum number of events in one statement.
 pub(super) const MAX_EVENTS_PER_CALL: usize = 128;
@@ -159,22 +158,22 @@ impl Publisher {
             return self.append_chunks(connection, batch).await;
         }
         let sql = &self.db.sql.fixed;
-        self.run_in(connection, &sql.begin_batch).await?;
+        let bare = |statement| Call::new(statement, Binds::default());
+        self.run_in(connection, bare(&sql.begin_batch)).await?;
         let appended = self.append_chunks(connection, batch).await;
         let is_rejected = appended.as_ref().is_err_and(is_rejected_append);
         if is_rejected {
-            self.run_in(connection, &sql.undo_batch).await?;
+            self.run_in(connection, bare(&sql.undo_batch)).await?;
         }
         if is_rejected || appended.is_ok() {
-            self.run_in(connection, &sql.end_batch).await?;
+            self.run_in(connection, bare(&sql.end_batch)).await?;
         }
         appended
     }
 
-    async fn run_in(&self, connection: &mut SqliteConnection, statement: &Statement) -> Result<()> {
-        let ran = run(connection, Call::new(statement, Binds::default())).await;
-        ran.map(drop)
-            .map_err(|error| self.db.connections.error(STORING, error))
+    async fn run_in(&self, connection: &mut SqliteConnection, call: Call) -> Result<Vec<Outcome>> {
+        let outcomes = run(connection, call).await;
+        outcomes.map_err(|error| self.append_error(error))
     }
 
     async fn append_chunks(
@@ -192,15 +191,13 @@ impl Publisher {
                 chunk = Chunk::Fresh(std::slice::from_ref(event));
             }
             let call = call_of(&self.db.sql, &chunk, batch, CallPosition::Middle);
-            let outcomes = run(connection, call).await;
-            let outcomes = outcomes.map_err(|error| self.append_error(error))?;
+            let outcomes = self.run_in(connection, call).await?;
             match self.read_outcomes(&chunk, &outcomes, &mut appended)? {
                 FollowUp::Nothing => {}
                 FollowUp::Alias => taken.push(appended.outcomes.len() - 1),
                 FollowUp::Handlers(event) => {
                     let call = known_call(&self.db.sql, event, None, batch, CallPosition::Middle);
-                    let added = run(connection, call).await;
-                    added.map_err(|error| self.append_error(error))?;
+                    self.run_in(connection, call).await?;
                 }
             }
         }
@@ -223,12 +220,8 @@ impl Publisher {
                 "alias",
                 event.alias.as_ref().map(|alias| encode_id(alias.as_str())),
             );
-        let outcomes = run(
-            connection,
-            Call::new(&self.db.sql.fixed.is_id_stored, binds),
-        )
-        .await;
-        Ok(first_row(&outcomes.map_err(|error| self.append_error(error))?).is_some())
+        let call = Call::new(&self.db.sql.fixed.is_id_stored, binds);
+        Ok(first_row(&self.run_in(connection, call).await?).is_some())
     }
 
     /// Writes a batch in its own transaction on the store's write connection. [`needs_savepoint`] must be false, so the
