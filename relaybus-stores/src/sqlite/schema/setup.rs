@@ -23,14 +23,14 @@ use sqlx::{ConnectOptions, Connection, Executor, Row};
 
 use super::Schema;
 use super::tables::{Missing, Objects, accept_additions, compare, expected, read_objects};
-use super::upgrade::{alter_tables, marker_of, upgrade_from};
+use super::upgrade::{marker_of, upgrade_from};
 use crate::background::{elapsed_since, instant};
 use crate::revision::{MINIMUM_READER, REVISION, SchemaVersion};
 use crate::sqlite::connection::call::{Call, run};
 use crate::sqlite::connection::fair_lock::Role;
 use crate::sqlite::connection::files::{beside, identity, is_writable};
 use crate::sqlite::encoding::args::Binds;
-use crate::sqlite::error::{reject_nested_write, store_error};
+use crate::sqlite::error::{is_busy, reject_nested_write, store_error};
 use crate::sqlite::options::SqliteStoreBuilder;
 use crate::sqlite::sql::Sql;
 
@@ -58,12 +58,7 @@ pub(crate) async fn check_file(path: &Path, sql: &Sql, missing: Missing) -> Resu
     let mut connection = read.connect().await.map_err(failed)?;
     let info = read_file_info(&mut connection, sql).await;
     let _ = connection.close().await;
-    let FileInfo {
-        id,
-        encoding,
-        found,
-        marker,
-    } = info.map_err(failed)?;
+    let (id, encoding, found, marker) = info.map_err(failed)?;
     if encoding != "UTF-8" {
         return Err(Error::configuration(format!(
             "the database file `{}` has the text encoding {encoding}, which can corrupt payloads: use a file with UTF-8, SQLite's default encoding",
@@ -106,19 +101,12 @@ fn unreadable(path: &Path) -> String {
     )
 }
 
-/// The properties of a database file that [`check_file`] validates.
-struct FileInfo {
-    id: i64,
-    encoding: String,
-    found: Objects,
-    marker: Option<SchemaVersion>,
-}
-
-/// Reads the file's properties in one transaction, because another process may be upgrading the tables concurrently.
+/// Reads the file's application id, text encoding, objects and schema version. It uses one transaction, because another
+/// process may be upgrading the tables concurrently.
 async fn read_file_info(
     connection: &mut SqliteConnection,
     sql: &Sql,
-) -> Result<FileInfo, sqlx::Error> {
+) -> sqlx::Result<(i64, String, Objects, Option<SchemaVersion>)> {
     connection.execute("BEGIN").await?;
     let id = connection
         .fetch_one("PRAGMA application_id")
@@ -127,12 +115,7 @@ async fn read_file_info(
     let encoding = connection.fetch_one("PRAGMA encoding").await?.try_get(0)?;
     let found = read_objects(connection, sql).await?;
     let marker = marker_of(connection, sql).await;
-    Ok(FileInfo {
-        id,
-        encoding,
-        found,
-        marker,
-    })
+    Ok((id, encoding, found, marker))
 }
 
 impl Schema {
@@ -169,13 +152,13 @@ impl Schema {
             .write_took(elapsed_since(began), &locked);
         locked?;
         let setup = &self.sql.setup;
-        let mut texts = Vec::new();
+        let marker = marker_of(connection, &self.sql).await;
+        // An upgrade adds the columns that tables of an earlier revision lack, and drops their outdated views. The schema
+        // script then creates the rest.
+        let upgrade = marker.and_then(|marker| upgrade_from(&self.sql, marker));
+        let mut texts = Vec::from_iter(upgrade.map(|script| script.text().to_owned()));
         if mine {
             texts.push(format!("PRAGMA application_id = {APPLICATION_ID};"));
-        }
-        let marker = marker_of(connection, &self.sql).await;
-        if let Some(marker) = marker {
-            alter_tables(connection, &self.sql, marker).await?;
         }
         if marker.is_none_or(|marker| marker.revision <= REVISION) {
             texts.push(setup.schema.text().to_owned());
@@ -214,9 +197,7 @@ impl Schema {
         self.connections.remember_file();
         Ok(())
     }
-}
 
-impl Schema {
     /// The size of the write-ahead log in bytes.
     pub(crate) fn log_size(&self) -> u64 {
         std::fs::metadata(beside(self.connections.path(), "-wal"))
@@ -265,10 +246,7 @@ async fn open_for_setup(
     let mut tries = 0;
     loop {
         match options.connect().await {
-            Err(error)
-                if tries < SETUP_TRIES
-                    && matches!(crate::sqlite::error::extended_code(&error), Some(code) if code & 0xFF == 5) =>
-            {
+            Err(error) if tries < SETUP_TRIES && is_busy(&error) => {
                 tries += 1;
                 crate::background::sleep(std::time::Duration::from_millis(20)).await;
             }

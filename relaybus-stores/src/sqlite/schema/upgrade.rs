@@ -10,7 +10,7 @@ use relaybus::Result;
 use relaybus::registry::HandlerId;
 use relaybus::store::operate::ErrorId;
 use sqlx::sqlite::SqliteConnection;
-use sqlx::{AssertSqlSafe, Executor, FromRow, Row};
+use sqlx::{FromRow, Row};
 
 use super::Schema;
 use crate::background::{elapsed_since, instant, sleep};
@@ -52,20 +52,6 @@ pub(crate) fn upgrade_from(sql: &Sql, marker: SchemaVersion) -> Option<&Statemen
         3..6 => Some(&sql.setup.upgrade_to_6),
         _ => None,
     }
-}
-
-/// Adds the columns that tables of an earlier revision lack, and drops their outdated views. The caller then runs the
-/// schema script, which creates the rest.
-pub(crate) async fn alter_tables(
-    connection: &mut SqliteConnection,
-    sql: &Sql,
-    marker: SchemaVersion,
-) -> sqlx::Result<()> {
-    if let Some(statement) = upgrade_from(sql, marker) {
-        let text = sqlx::raw_sql(AssertSqlSafe(statement.text().to_owned()));
-        connection.execute(text).await?;
-    }
-    Ok(())
 }
 
 impl Schema {

@@ -25,7 +25,7 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 
-use relaybus::store::{AppendBatch, AppendOutcome, Appended, WakeUp};
+use relaybus::store::{AppendBatch, AppendOutcome, Appended};
 use sqlx::{Row, SqlitePool};
 
 use crate::sqlite::connection::call::{Call, rows, run};
@@ -186,15 +186,9 @@ impl ForeignCommits {
         })
     }
 
-    /// Calls `wake` if another writer may have made a delivery due since the last check.
-    pub(crate) async fn wake(&mut self, wake: &WakeUp) {
-        if self.has_foreign_commit().await {
-            wake();
-        }
-    }
-
-    /// Whether another writer may have stored events or released deliveries. Returns `true` if the file cannot be read.
-    async fn has_foreign_commit(&mut self) -> bool {
+    /// Whether another writer may have stored events or released deliveries since the last check. Returns `true` if the
+    /// file cannot be read.
+    pub(crate) async fn has_foreign_commit(&mut self) -> bool {
         let is_lost = self.own.is_lost.swap(false, Ordering::AcqRel);
         let now = self.read().await;
         let (Some(seen), Some(now)) = (self.seen, now) else {

@@ -80,6 +80,7 @@ impl Wakeups {
         self.can_watch
     }
 
+    /// Registers `wake` for this store's commits and, if the directory can be watched, for those of other writers.
     pub(crate) async fn watch(&self, sql: &Sql, wake: WakeUp) -> WatchGuard {
         let detector = ForeignCommits::new(
             self.connections.readers().clone(),
@@ -87,21 +88,13 @@ impl Wakeups {
             Arc::clone(&self.own_commits),
         )
         .await;
-        watch(&self.watchers, self.connections.path(), wake, detector)
+        let folder = watch_folder(self.connections.path(), Arc::clone(&wake), detector);
+        Box::new((self.watchers.add(wake), folder.map(Mutex::new)))
     }
 }
 
 /// Watches the database's directory for commits of other writers, until it is dropped.
-struct FolderWatch {
-    _watcher: RecommendedWatcher,
-    _task: AbortOnDrop,
-}
-
-/// Registers `wake` for this store's commits and, if the directory can be watched, for those of other writers.
-fn watch(watchers: &Watchers, path: &Path, wake: WakeUp, detector: ForeignCommits) -> WatchGuard {
-    let folder = watch_folder(path, Arc::clone(&wake), detector);
-    Box::new((watchers.add(wake), folder.map(Mutex::new)))
-}
+type FolderWatch = (RecommendedWatcher, AbortOnDrop);
 
 /// Whether the database's directory can be watched. This can fail, for example at the system's limit of inotify
 /// watches.
@@ -160,12 +153,11 @@ fn watch_folder(path: &Path, wake: WakeUp, mut detector: ForeignCommits) -> Opti
                 }
             };
             quiet = change.map_or(quiet + 1, |()| 0);
-            detector.wake(&wake).await;
+            if detector.has_foreign_commit().await {
+                wake();
+            }
             sleep(DEBOUNCE).await;
         }
     });
-    Some(FolderWatch {
-        _watcher: watcher,
-        _task: task,
-    })
+    Some((watcher, task))
 }
