@@ -27,13 +27,12 @@ pub(super) mod transaction_pool;
 use std::any::{Any, TypeId};
 use std::fmt;
 use std::ops::{Deref, DerefMut};
-use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
 use futures_util::future::BoxFuture;
 use relaybus::store::{
-    CommitError, Database, Family, HandleOf, Lends, StoreTransaction, TransactionOptions, Watchers,
+    CommitError, Database, Family, HandleOf, Lends, StoreTransaction, TransactionOptions,
 };
 use relaybus::{Error, Result};
 use sqlx::SqlitePool;
@@ -50,10 +49,9 @@ use super::db::Db;
 use crate::precompile::{boxed, outlined};
 use crate::sqlite::connection::pool;
 use crate::sqlite::encoding::args::Binds;
-use crate::sqlite::error::{
-    ends_transaction, in_doubt, is_unmatched, reject_nested_write, store_error,
-};
-use crate::sqlite::wakeups::foreign_commits::OwnCommits;
+use crate::sqlite::error::{ends_transaction, in_doubt, is_unmatched, reject_nested_write};
+
+const USING: &str = "use a transaction";
 
 /// A marker type for the SQLite store. It tells the compiler which sqlx connection and transaction types you can use to
 /// publish events.
@@ -93,7 +91,7 @@ impl HandleOf<Sqlite> for SqliteTransaction {
     }
 
     fn database(&self) -> Option<&Database> {
-        Some(&self.database)
+        Some(self.db.connections.database())
     }
 }
 
@@ -121,10 +119,7 @@ pub struct SqliteTransaction {
     state: State,
     has_savepoint: bool,
     commit_guard: CommitGuard,
-    path: Arc<PathBuf>,
-    database: Database,
-    watchers: Watchers,
-    own_commits: Arc<OwnCommits>,
+    db: Arc<Db>,
     transactions: Arc<TransactionPool>,
     permit: WritePermit,
 }
@@ -211,10 +206,7 @@ impl Transactions {
             has_savepoint: false,
             commit_guard: self.pool.hooks.began(),
             transactions: Arc::clone(&self.pool),
-            path: Arc::clone(self.db.connections.path()),
-            database: self.db.connections.database().clone(),
-            watchers: self.db.wakeups.watchers().clone(),
-            own_commits: Arc::clone(self.db.wakeups.own_commits()),
+            db: Arc::clone(&self.db),
             permit,
         };
         if schema_version.is_none() {
@@ -246,23 +238,15 @@ impl SqliteTransaction {
             return Err(self.unusable());
         }
         self.state = State::Running;
-        match run(&mut self.transaction, call).await {
-            Ok(_) => {
-                self.state = State::Open;
-                Ok(true)
-            }
-            Err(error) if is_unmatched(&error) => {
-                self.state = State::Open;
-                Ok(false)
-            }
-            Err(error) => {
-                self.state = if ends_transaction(&error) {
-                    State::Failed
-                } else {
-                    State::Open
-                };
-                Err(store_error(&self.path, "use a transaction", error))
-            }
+        let result = run(&mut self.transaction, call).await;
+        self.state = match result.as_ref().is_err_and(ends_transaction) {
+            true => State::Failed,
+            false => State::Open,
+        };
+        match result {
+            Ok(_) => Ok(true),
+            Err(error) if is_unmatched(&error) => Ok(false),
+            Err(error) => Err(self.db.connections.error(USING, error)),
         }
     }
 
@@ -274,8 +258,8 @@ impl SqliteTransaction {
             self.rollback().await.map_err(CommitError::RolledBack)?;
             return Err(CommitError::RolledBack(error));
         }
-        let (commit, is_due) = self.own_commits.committing();
-        let failed = |error| store_error(&self.path, "commit a transaction", error);
+        let (commit, is_due) = self.db.wakeups.own_commits().committing();
+        let failed = |error| self.db.connections.error("commit a transaction", error);
         let error = match self
             .commit_guard
             .commit(run(&mut self.transaction, call))
@@ -287,7 +271,7 @@ impl SqliteTransaction {
                     .committed(self.transaction, self.schema_version, &outcomes);
                 drop(self.permit);
                 if is_due {
-                    self.watchers.wake();
+                    self.db.wakeups.watchers().wake();
                 }
                 return Ok(());
             }
@@ -318,7 +302,7 @@ impl SqliteTransaction {
 
 impl StoreTransaction for SqliteTransaction {
     async fn commit(self) -> std::result::Result<(), CommitError> {
-        let call: Call = Call::new(&self.transactions.checked_commit, Binds::default());
+        let call: Call = Call::new(&self.db.sql.fixed.checked_commit, Binds::default());
         outlined!(self.commit_with(call)).await
     }
 
@@ -333,8 +317,7 @@ impl StoreTransaction for SqliteTransaction {
             return Some(self);
         }
         if wanted == TypeId::of::<SqliteConnection>() {
-            let connection: &mut SqliteConnection = &mut self.transaction;
-            return Some(connection);
+            return Some(self.connection());
         }
         None
     }
@@ -345,13 +328,13 @@ impl StoreTransaction for SqliteTransaction {
             if pool.has_read_outside.load(Relaxed) {
                 return Err(Error::store("the call must run alone", None));
             }
-            let statement = &pool.savepoints[usize::from(self.has_savepoint)];
-            let outcomes = run(
-                &mut self.transaction,
-                Call::new(statement, Binds::default()),
-            )
-            .await
-            .map_err(|error| store_error(&self.path, "use a transaction", error))?;
+            let statement = match self.has_savepoint {
+                true => &self.db.sql.fixed.next_savepoint,
+                false => &self.db.sql.fixed.first_savepoint,
+            };
+            let call: Call = Call::new(statement, Binds::default());
+            let outcomes = run(&mut self.transaction, call).await;
+            let outcomes = outcomes.map_err(|error| self.db.connections.error(USING, error))?;
             // After the first call, no `RELEASE` has shown that the transaction is still open.
             if !std::mem::replace(&mut self.has_savepoint, true)
                 && self.commit_guard.may_be_rolled_back()
@@ -368,7 +351,7 @@ impl StoreTransaction for SqliteTransaction {
 
     fn __undo_call(&mut self) -> BoxFuture<'_, bool> {
         Box::pin(async {
-            let call: Call = Call::new(&self.transactions.undo_call, Binds::default());
+            let call: Call = Call::new(&self.db.sql.fixed.undo_call, Binds::default());
             let undone = run(&mut self.transaction, call);
             self.commit_guard.interrupting(undone).await.is_ok()
         })
@@ -380,7 +363,7 @@ impl StoreTransaction for SqliteTransaction {
         }
         if self.commit_guard.may_be_rolled_back() {
             let is_open = is_open_on(&mut self.transaction).await;
-            if !is_open.map_err(|error| store_error(&self.path, "use a transaction", error))? {
+            if !is_open.map_err(|error| self.db.connections.error(USING, error))? {
                 return Err(Error::transaction_ended(None));
             }
         }
@@ -388,7 +371,7 @@ impl StoreTransaction for SqliteTransaction {
     }
 
     fn database(&self) -> Option<&Database> {
-        Some(&self.database)
+        Some(self.db.connections.database())
     }
 }
 

@@ -35,10 +35,6 @@ pub(super) type StoreConnection = Registered<sqlx::Transaction<'static, sqlx::Sq
 pub(crate) struct TransactionPool {
     pub(crate) pool: SqlitePool,
     pub(super) hooks: Arc<Hooks>,
-    pub(super) checked_commit: Statement,
-    /// The statements for a shared commit's first savepoint, and for each later one.
-    pub(super) savepoints: [Statement; 2],
-    pub(super) undo_call: Statement,
     /// Whether code in the open transaction has borrowed a read-only connection.
     pub(super) has_read_outside: AtomicBool,
     begin: Statement,
@@ -56,9 +52,6 @@ impl TransactionPool {
         Self {
             pool: pool::transactions(options, state, Arc::clone(&first_state), Arc::clone(&hooks)),
             hooks,
-            checked_commit: sql.fixed.checked_commit.clone(),
-            savepoints: [&sql.fixed.first_savepoint, &sql.fixed.next_savepoint].map(Clone::clone),
-            undo_call: sql.fixed.undo_call.clone(),
             has_read_outside: AtomicBool::new(false),
             begin: sql.fixed.begin_with_version.clone(),
             first_state,
