@@ -39,7 +39,7 @@ use relaybus::store::{
     ClaimRequest, Completed, HandlerSlots, PauseSet, Settled, Turn, TurnRequest,
 };
 use relaybus::{Result, clock::Timestamp, registry::HandlerId};
-use sqlx::FromRow;
+use sqlx::{ConnectOptions, FromRow};
 
 use super::Sessions;
 use super::lease::session::{LastClaim, SqliteSession};
@@ -163,31 +163,25 @@ impl Sessions {
         let mut handlers = handlers.to_vec();
         handlers.sort_by_key(|slots| session.transactional.contains(&slots.handler));
         let call = statement::probe(self, session, now, &handlers);
-        self.db
-            .connections
-            .counters()
-            .reads
-            .fetch_add(1, Ordering::Relaxed);
-        let outcomes = match run(self.session_connection(session).await?, call).await {
-            Ok(outcomes) => outcomes,
-            Err(error) => {
-                session.connection = None;
-                return Err(self.db.connections.error("check for due deliveries", error));
+        let connections = &self.db.connections;
+        connections.counters().reads.fetch_add(1, Ordering::Relaxed);
+        let connection = match &mut session.connection {
+            Some(connection) => connection,
+            none => {
+                let opened = connections.reader_options().connect().await;
+                none.insert(opened.map_err(|error| connections.error("open a connection", error))?)
             }
         };
+        let outcomes = run(connection, call).await.map_err(|error| {
+            session.connection = None;
+            connections.error("check for due deliveries", error)
+        })?;
         if session.paused.is_none() {
-            session.paused = Some(
-                self.db
-                    .connections
-                    .column(super::lease::paused::read(&outcomes))?,
-            );
+            session.paused = Some(connections.column(super::lease::paused::read(&outcomes))?);
         }
         let row = rows(&outcomes).first().map(FromRow::from_row);
-        let (alive, due): (bool, Option<String>) = self
-            .db
-            .connections
-            .column(row.transpose())?
-            .unwrap_or_default();
+        let (alive, due): (bool, Option<String>) =
+            connections.column(row.transpose())?.unwrap_or_default();
         if alive {
             Ok(due.map(HandlerId::stored))
         } else {

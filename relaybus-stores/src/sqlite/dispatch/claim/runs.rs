@@ -192,15 +192,14 @@ impl Sessions {
 /// running. `budget` is how many more bytes the claim may load. The follower that uses it up is the last one included.
 fn run_of(
     head: ClaimedRow,
-    followers: Vec<ClaimedRow>,
+    mut followers: Vec<ClaimedRow>,
     budget: &mut usize,
     now: Timestamp,
 ) -> Vec<ClaimedRow> {
-    let mut run = vec![head];
-    if run.first().is_some_and(|head| head.claims > 0) {
-        return run;
+    if head.claims > 0 {
+        return vec![head];
     }
-    let mut followers = followers;
+    let mut run = vec![head];
     followers.sort_by_key(|follower| follower.position);
     let mut bytes = 0;
     for follower in followers {

@@ -116,19 +116,13 @@ impl Sessions {
                 "handlers",
                 json_list(request.handlers.iter().map(|id| id.as_str())),
             );
-        let (id, schema_version) = match (self.insert_session(binds).await, lock) {
-            (Ok(opened), Some(lock)) => {
-                self.liveness_locks.keep(opened.0, lock);
-                opened
-            }
-            (Ok(opened), None) => opened,
-            (Err(error), lock) => {
-                if let Some(lock) = lock {
-                    lock.release();
-                }
-                return Err(error);
-            }
-        };
+        let opened = self.insert_session(binds).await;
+        match (&opened, lock) {
+            (Ok((id, _)), Some(lock)) => self.liveness_locks.keep(*id, lock),
+            (Err(_), Some(lock)) => lock.release(),
+            (_, None) => {}
+        }
+        let (id, schema_version) = opened?;
         Ok(SqliteSession {
             id,
             connection: None,

@@ -1,15 +1,13 @@
 //! The in-memory state of a dispatcher's session.
 
 use relaybus::store::{AfterCrash, PauseSet};
-use relaybus::{Error, Result, clock::Timestamp, registry::HandlerId};
-use sqlx::ConnectOptions;
+use relaybus::{clock::Timestamp, registry::HandlerId};
 use sqlx::sqlite::SqliteConnection;
 
 use super::clock::ClockWatch;
 use super::grace::Grace;
 use super::overdue::Overdue;
 use crate::sqlite::connection::writer::SlowWrites;
-use crate::sqlite::dispatch::Sessions;
 
 /// A worker's registration with a [`SqliteStore`](crate::SqliteStore), called a session. The store uses it to track
 /// which deliveries the worker has claimed. The bus opens and closes sessions automatically.
@@ -93,24 +91,5 @@ impl TakeoverDelays {
 impl SqliteSession {
     pub(crate) fn parks(&self, handler: &str) -> bool {
         self.parking.iter().any(|id| id.as_str() == handler)
-    }
-}
-
-impl Sessions {
-    /// Returns the session's own read connection, and opens it if necessary.
-    pub(crate) async fn session_connection<'s>(
-        &self,
-        session: &'s mut SqliteSession,
-    ) -> Result<&'s mut SqliteConnection> {
-        if session.connection.is_none() {
-            let opened = self.db.connections.reader_options().connect().await;
-            let opened =
-                opened.map_err(|error| self.db.connections.error("open a connection", error))?;
-            session.connection = Some(opened);
-        }
-        session
-            .connection
-            .as_mut()
-            .ok_or_else(|| Error::store("the session has no connection: open a new session", None))
     }
 }
