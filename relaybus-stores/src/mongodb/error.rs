@@ -6,7 +6,7 @@
 
 use std::io;
 
-use mongodb::bson::{self, Document};
+use mongodb::bson::{self, Bson, Document};
 pub(super) use mongodb::error::Error as DriverError;
 use mongodb::error::{ErrorKind, TRANSIENT_TRANSACTION_ERROR, WriteFailure};
 use relaybus::Error;
@@ -158,13 +158,10 @@ pub(super) fn check_write_errors(result: Document) -> Result<Document, DriverErr
     let rejected = result
         .get("writeErrors")
         .and_then(|all| all.as_array()?.first());
+    let read = |error: &Bson| bson::Deserializer::new(error.clone());
     let failure = match (result.get("writeConcernError"), rejected) {
-        (Some(error), _) => WriteFailure::WriteConcernError(Deserialize::deserialize(
-            bson::Deserializer::new(error.clone()),
-        )?),
-        (None, Some(error)) => WriteFailure::WriteError(Deserialize::deserialize(
-            bson::Deserializer::new(error.clone()),
-        )?),
+        (Some(error), _) => WriteFailure::WriteConcernError(Deserialize::deserialize(read(error))?),
+        (None, Some(error)) => WriteFailure::WriteError(Deserialize::deserialize(read(error))?),
         (None, None) => return Ok(result),
     };
     Err(ErrorKind::Write(failure).into())

@@ -9,7 +9,6 @@ use mongodb::bson::spec::BinarySubtype;
 use mongodb::bson::{Document, RawArrayBuf, RawBinaryRef, RawBsonRef, RawDocumentBuf, doc};
 use relaybus::event::{EventId, EventType, OrderingKey};
 use relaybus::registry::HandlerId;
-use relaybus::store::queues::QueueId;
 use relaybus::store::{AppendBatch, AppendOutcome, NewEvent};
 use relaybus::{Result, clock::Timestamp};
 
@@ -135,13 +134,11 @@ impl<'b> Plan<'b> {
         document.append(cstr!("l"), i32::from(bucket_of(lane)));
         if planned.key.is_none() {
             let (queue, tenant) = queue_fields(&planned.event.envelope.headers);
-            for (name, value) in [
-                (cstr!("q"), queue.as_ref().map(QueueId::as_str)),
-                (cstr!("tn"), tenant.as_deref()),
-            ] {
-                if let Some(value) = value {
-                    document.append(name, value);
-                }
+            if let Some(queue) = queue {
+                document.append(cstr!("q"), queue.as_str());
+            }
+            if let Some(tenant) = tenant {
+                document.append(cstr!("tn"), tenant.as_str());
             }
         }
         if due_at > self.publisher_time {

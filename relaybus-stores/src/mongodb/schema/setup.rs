@@ -163,7 +163,15 @@ impl Schema {
     /// Lists a collection's indexes. Fails if the collection has a default collation, under which different keys or ids
     /// could compare as equal. The built-in index `_id_` inherits that collation, and so reveals it.
     pub(crate) async fn indexes(&self, collection: &str) -> Result<Vec<Bson>> {
-        let indexes: Vec<Bson> = self.list_indexes(collection).await?;
+        let connections = &self.db.connections;
+        let list = connections.command(doc! { "listIndexes": collection });
+        let listed = connections.call("list the indexes", TIMEOUT, list.into_future());
+        let result = match listed.await {
+            Err(error) if code_in(&error) == Some(NO_COLLECTION) => return Ok(Vec::new()),
+            result => result?,
+        };
+        let cursor = result.get_document("cursor").map_err(malformed)?;
+        let indexes: Vec<Bson> = cursor.get_array("firstBatch").map_err(malformed)?.clone();
         let has_collation = |index: &Document| {
             index.get_str("name").ok() == Some("_id_") && index.contains_key("collation")
         };
@@ -177,27 +185,6 @@ impl Schema {
             )));
         }
         Ok(indexes)
-    }
-
-    async fn list_indexes(&self, collection: &str) -> Result<Vec<Bson>> {
-        let list = self
-            .db
-            .connections
-            .command(doc! { "listIndexes": collection });
-        match self
-            .db
-            .connections
-            .call("list the indexes", TIMEOUT, list.into_future())
-            .await
-        {
-            Ok(result) => result
-                .get_document("cursor")
-                .and_then(|cursor| cursor.get_array("firstBatch"))
-                .cloned()
-                .map_err(malformed),
-            Err(error) if code_in(&error) == Some(NO_COLLECTION) => Ok(Vec::new()),
-            Err(error) => Err(error),
-        }
     }
 
     fn layout(&self) -> Vec<(&str, Vec<Document>)> {

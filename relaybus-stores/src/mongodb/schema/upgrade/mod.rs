@@ -154,12 +154,11 @@ impl Schema {
 
     fn next_events<'a>(&self, collection: &'a str, marker: &Document) -> Query<'a> {
         let after = marker.get("after").cloned().unwrap_or(Bson::MinKey);
-        let stages = vec![doc! { "$match": { "_id": { "$gt": after } } }];
         let deliveries = doc! {
             "from": self.old("deliveries"), "localField": "_id", "foreignField": "eventId",
             "as": "deliveries",
         };
-        Query { collection, stages }
+        Query::on(collection, doc! { "_id": { "$gt": after } })
             .top(BATCH, doc! { "_id": 1 })
             .then(doc! { "$lookup": deliveries })
     }
