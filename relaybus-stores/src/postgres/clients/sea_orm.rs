@@ -14,6 +14,7 @@ use super::client::{
 };
 use super::{execute, is_postgres, query_all, sqlstate};
 use crate::postgres::clients::pool::{ClientResult, PgClientPool};
+use crate::postgres::connection::handle::read_answer;
 use crate::postgres::connection::stale::close_idle;
 use crate::postgres::encoding::args::Time;
 use crate::postgres::{PgAnswer, PgClientError, PgColumn, PgValue, PostgreSql};
@@ -47,15 +48,7 @@ async fn run(
         return Ok(PgAnswer::affecting(done.rows_affected()));
     }
     let rows: Vec<QueryResult> = query_all(transaction, statement).await.map_err(failed)?;
-    let answer = PgAnswer::read(&rows, columns, |row, index, column| {
-        Ok(match column {
-            PgColumn::Int8 => PgValue::Int8(row.try_get_by(index)?),
-            PgColumn::Bytes => PgValue::owned_bytes(row.try_get_by(index)?),
-            PgColumn::Text => PgValue::owned_text(row.try_get_by(index)?),
-            PgColumn::Int2s => PgValue::Int2s(row.try_get_by(index)?),
-        })
-    });
-    answer.map_err(failed)
+    read_answer!(&rows, columns, try_get_by).map_err(failed)
 }
 
 fn value(value: &PgValue<'_>) -> Value {

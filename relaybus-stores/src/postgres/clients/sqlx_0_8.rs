@@ -22,6 +22,7 @@ use sqlx_postgres_0_8::{
 use super::pool::{BEGIN_TIMEOUT, ClientResult, PgClientPool, unanswered};
 use crate::background::{detach, timeout};
 use crate::postgres::connection::checkout::Checkout;
+use crate::postgres::connection::handle::read_answer;
 use crate::postgres::connection::stale::close_idle;
 use crate::postgres::encoding::args::Time;
 use crate::postgres::{PgAnswer, PgClientError, PgColumn, PgHandle, PgValue, PostgreSql};
@@ -63,15 +64,7 @@ async fn run(
         return Ok(PgAnswer::affecting(done.rows_affected()));
     }
     let rows: Vec<PgRow> = connection.fetch_all(query).await.map_err(failed)?;
-    let answer = PgAnswer::read(&rows, columns, |row, index, column| {
-        Ok(match column {
-            PgColumn::Int8 => PgValue::Int8(row.try_get(index)?),
-            PgColumn::Bytes => PgValue::owned_bytes(row.try_get(index)?),
-            PgColumn::Text => PgValue::owned_text(row.try_get(index)?),
-            PgColumn::Int2s => PgValue::Int2s(row.try_get(index)?),
-        })
-    });
-    answer.map_err(failed)
+    read_answer!(&rows, columns, try_get).map_err(failed)
 }
 
 fn bind<'q>(

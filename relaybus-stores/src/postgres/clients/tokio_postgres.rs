@@ -9,6 +9,7 @@ use tokio_postgres::types::{IsNull, ToSql, Type, to_sql_checked};
 use tokio_postgres::{Client, Error, Row, Transaction};
 
 use super::pool::ClientResult;
+use crate::postgres::connection::handle::read_answer;
 use crate::postgres::encoding::args::Time;
 use crate::postgres::{PgAnswer, PgClientError, PgColumn, PgValue};
 
@@ -89,14 +90,7 @@ impl ToSql for Time {
 }
 
 pub(super) fn read(rows: &[Row], columns: &[PgColumn]) -> Result<PgAnswer, Error> {
-    PgAnswer::read(rows, columns, |row, index, column| {
-        Ok(match column {
-            PgColumn::Int8 => PgValue::Int8(row.try_get(index)?),
-            PgColumn::Bytes => PgValue::owned_bytes(row.try_get(index)?),
-            PgColumn::Text => PgValue::owned_text(row.try_get(index)?),
-            PgColumn::Int2s => PgValue::Int2s(row.try_get(index)?),
-        })
-    })
+    read_answer!(rows, columns, try_get)
 }
 
 pub(super) fn sqlstate(error: &Error) -> Option<&str> {

@@ -192,6 +192,22 @@ impl PgAnswer {
     }
 }
 
+/// Converts a client's `$rows` to a [`PgAnswer`]. `$get` is the rows' method that decodes the column at an index. The
+/// clients share no trait for it, so this cannot be a function.
+macro_rules! read_answer {
+    ($rows:expr, $columns:expr, $get:ident) => {
+        PgAnswer::read($rows, $columns, |row, index, column| {
+            Ok(match column {
+                PgColumn::Int8 => PgValue::Int8(row.$get(index)?),
+                PgColumn::Bytes => PgValue::owned_bytes(row.$get(index)?),
+                PgColumn::Text => PgValue::owned_text(row.$get(index)?),
+                PgColumn::Int2s => PgValue::Int2s(row.$get(index)?),
+            })
+        })
+    };
+}
+pub(crate) use read_answer;
+
 /// An error returned by a [`PgClient`].
 #[derive(Debug)]
 pub struct PgClientError {

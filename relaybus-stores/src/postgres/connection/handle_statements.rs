@@ -2,10 +2,9 @@
 
 use std::pin::pin;
 
-use sqlx::postgres::PgRow;
 use sqlx::{AssertSqlSafe, Executor, Row};
 
-use super::handle::{Kind, PgAnswer, PgColumn, PgHandle, RunError};
+use super::handle::{Kind, PgAnswer, PgColumn, PgHandle, RunError, read_answer};
 use super::pooled::Pooled;
 use super::pooler::ServerLink;
 use super::silence::{Origin, upload_time};
@@ -118,15 +117,6 @@ impl<'c> PgHandle<'c> {
             return Ok(PgAnswer::affecting(done.rows_affected()));
         }
         let rows = query.fetch_all(connection).await.map_err(RunError::Sqlx)?;
-        PgAnswer::read(&rows, columns, read_column).map_err(RunError::Sqlx)
+        read_answer!(&rows, columns, try_get_unchecked).map_err(RunError::Sqlx)
     }
-}
-
-fn read_column(row: &PgRow, index: usize, column: PgColumn) -> sqlx::Result<PgValue<'static>> {
-    Ok(match column {
-        PgColumn::Int8 => PgValue::Int8(row.try_get_unchecked(index)?),
-        PgColumn::Bytes => PgValue::owned_bytes(row.try_get_unchecked(index)?),
-        PgColumn::Text => PgValue::owned_text(row.try_get_unchecked(index)?),
-        PgColumn::Int2s => PgValue::Int2s(row.try_get_unchecked(index)?),
-    })
 }
