@@ -84,15 +84,7 @@ impl TransactionState {
 
     /// Creates the initial state for the next transaction on the same connection, whose `BEGIN` was `sent` then.
     pub(crate) fn next(&self, sent: Instant) -> Self {
-        let since = Some(sent);
-        Self::new(
-            &self.holder.locks,
-            self.budget,
-            Origin {
-                since,
-                ..self.origin
-            },
-        )
+        Self::new(&self.holder.locks, self.budget, Origin::since(Some(sent)))
     }
 }
 
@@ -199,6 +191,22 @@ impl PgAnswer {
         Ok(Self { rows, affected: 0 })
     }
 }
+
+/// Converts a client's `$rows` to a [`PgAnswer`]. `$get` is the rows' method that decodes the column at an index. The
+/// clients share no trait for it, so this cannot be a function.
+macro_rules! read_answer {
+    ($rows:expr, $columns:expr, $get:ident) => {
+        PgAnswer::read($rows, $columns, |row, index, column| {
+            Ok(match column {
+                PgColumn::Int8 => PgValue::Int8(row.$get(index)?),
+                PgColumn::Bytes => PgValue::owned_bytes(row.$get(index)?),
+                PgColumn::Text => PgValue::owned_text(row.$get(index)?),
+                PgColumn::Int2s => PgValue::Int2s(row.$get(index)?),
+            })
+        })
+    };
+}
+pub(crate) use read_answer;
 
 /// An error returned by a [`PgClient`].
 #[derive(Debug)]

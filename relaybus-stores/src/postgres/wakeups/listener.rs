@@ -7,17 +7,18 @@
 //! A pooler in transaction mode delivers no notifications, but those sent through it reach direct listeners. Behind such a
 //! pooler, the store therefore listens only on its `listen_url`.
 
-use std::sync::{Arc, MutexGuard, Weak};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use relaybus::Result;
 use relaybus::store::{WakeUp, WatchGuard};
 use sqlx::postgres::{PgConnectOptions, PgListener, PgPoolOptions};
-use sqlx::{ConnectOptions, Executor, Row};
+use sqlx::{Executor, Row};
 
 use super::Wakeups;
 use super::liveness_lock::lock_key;
-use crate::postgres::background::{AbortOnDrop, SERVER_TIMEOUT, lock, sleep, spawn, timeout};
+use crate::postgres::background::{SERVER_TIMEOUT, lock, sleep, spawn, timeout, within};
+use crate::postgres::connection::pooler::connect;
 use crate::postgres::error::sqlstate;
 use crate::waking::WakeTargets;
 
@@ -46,8 +47,7 @@ pub(crate) async fn watch(wakeups: &Arc<Wakeups>, wake: WakeUp) -> Result<WatchG
 /// The task runs until the store closes. Only a wrong `listen_url` is an error.
 pub(crate) async fn start_listening(wakeups: &Arc<Wakeups>) -> Result {
     let _one = wakeups.starting.lock().await;
-    if wakeups
-        .listen_task()
+    if lock(&wakeups.listen_task)
         .as_ref()
         .is_some_and(|listen_task| !listen_task.is_finished())
     {
@@ -57,7 +57,7 @@ pub(crate) async fn start_listening(wakeups: &Arc<Wakeups>) -> Result {
         Some(url) => url.listen(wakeups).await?,
         None => wakeups.listen().await,
     };
-    *wakeups.listen_task() = Some(spawn(listen_loop(
+    *lock(&wakeups.listen_task) = Some(spawn(listen_loop(
         ListenGuard(Arc::downgrade(wakeups)),
         first,
     )));
@@ -127,13 +127,9 @@ async fn listen_loop(wakeups: ListenGuard, first: Option<PgListener>) {
             None => {
                 // The connection has been silent, so test it. A read-only connection counts as dead too, because it may
                 // be listening to a former primary on which nothing is published.
-                let result = timeout(SERVER_TIMEOUT, open.fetch_one("SHOW transaction_read_only"))
-                    .await
-                    .and_then(Result::ok);
-                result.is_some_and(|row| {
-                    row.try_get::<String, _>(0)
-                        .is_ok_and(|result| result != "on")
-                })
+                let shown = within(SERVER_TIMEOUT, open.fetch_one("SHOW transaction_read_only"));
+                let value = shown.await.and_then(|row| row.try_get::<String, _>(0));
+                value.is_ok_and(|value| value != "on")
             }
         };
         if !lives {
@@ -147,23 +143,14 @@ async fn listen_loop(wakeups: ListenGuard, first: Option<PgListener>) {
 }
 
 impl Wakeups {
-    pub(super) fn listen_task(&self) -> MutexGuard<'_, Option<AbortOnDrop>> {
-        lock(&self.listen_task)
-    }
-
     /// Whether a connection can be opened. This connects directly, because a sqlx pool would retry and hide the error
     /// that shows that the server is restarting.
     async fn is_server_up(&self) -> bool {
-        match timeout(SERVER_TIMEOUT, self.login.options().connect()).await {
-            Some(Ok(_)) => true,
-            Some(Err(error)) => {
-                if sqlstate(&error).is_some_and(|code| code == "57P03") {
-                    self.liveness_lock.note_restart();
-                }
-                false
-            }
-            None => false,
+        let opened = connect(&self.login.options()).await;
+        if opened.as_ref().err().and_then(sqlstate).as_deref() == Some("57P03") {
+            self.liveness_lock.note_restart();
         }
+        opened.is_ok()
     }
 
     async fn listen(&self) -> Option<PgListener> {

@@ -28,11 +28,11 @@ mod repeats;
 
 use std::hash::{BuildHasher as _, RandomState};
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use sqlx::AssertSqlSafe;
 use sqlx::postgres::{PgConnectOptions, PgConnection};
-use sqlx::{AssertSqlSafe, ConnectOptions};
 use tokio::sync::Notify;
 
 use self::allowance::Allowance;
@@ -40,9 +40,9 @@ use self::listen_url::ListenUrl;
 pub(super) use self::listener::{start_listening, watch};
 use self::liveness_lock::LivenessLock;
 use self::repeats::Repeats;
-use super::background::{AbortOnDrop, SERVER_TIMEOUT, sleep, spawn, timeout};
+use super::background::{AbortOnDrop, SERVER_TIMEOUT, sleep, spawn, timeout, within};
 use super::connection::login::CurrentOptions;
-use super::connection::pooler::{ServerLink, adapt_options};
+use super::connection::pooler::{ServerLink, adapt_options, connect};
 use crate::background::instant;
 use crate::postgres::background::lock;
 use crate::statements::Statement;
@@ -83,12 +83,6 @@ struct Pending {
     /// The handlers and lanes of events that were published in transactions of the application without a `NOTIFY`. The
     /// store cannot see when those transactions commit, so it notifies for them repeatedly.
     uncommitted: WakeTargets,
-}
-
-impl Remote {
-    fn pending(&self) -> MutexGuard<'_, Pending> {
-        lock(&self.sending.pending)
-    }
 }
 
 impl std::fmt::Debug for Wakeups {
@@ -185,7 +179,7 @@ impl Wakeups {
             && !targets.is_empty()
             && remote.has_committed.load(Ordering::SeqCst)
         {
-            remote.pending().committed.add(targets);
+            lock(&remote.sending.pending).committed.add(targets);
             Self::wake_sender(remote);
         }
     }
@@ -210,7 +204,7 @@ impl Wakeups {
     pub(super) fn repeat(&self, targets: &WakeTargets) {
         if let Some(remote) = &self.remote {
             lock(&remote.allowance).rejected(instant());
-            remote.pending().uncommitted.add(targets);
+            lock(&remote.sending.pending).uncommitted.add(targets);
             Self::wake_sender(remote);
         }
     }
@@ -224,7 +218,7 @@ impl Wakeups {
     /// has not been closed, because it holds the liveness lock and the session's handlers may still be running.
     pub(super) fn close(&self) {
         if !self.liveness_lock.is_needed() {
-            *self.listen_task() = None;
+            *lock(&self.listen_task) = None;
         }
         if let Some(remote) = &self.remote {
             *lock(&remote.sender) = None;
@@ -247,16 +241,6 @@ fn payload(tag: &str, targets: &WakeTargets) -> String {
 }
 
 impl Sending {
-    /// The connect options of the sending connection. It commits asynchronously, because a lost notification only
-    /// delays deliveries until the next poll.
-    fn options(&self) -> PgConnectOptions {
-        adapt_options(
-            self.login.options(),
-            self.link.features(),
-            &[("synchronous_commit", "off")],
-        )
-    }
-
     async fn send(&self, connection: &mut Option<PgConnection>, payload: &str) {
         let was_open: bool = connection.is_some();
         self.send_once(connection, payload).await;
@@ -268,9 +252,10 @@ impl Sending {
 
     async fn send_once(&self, connection: &mut Option<PgConnection>, payload: &str) {
         if connection.is_none() {
-            *connection = timeout(SERVER_TIMEOUT, self.options().connect())
-                .await
-                .and_then(Result::ok);
+            // Commit asynchronously, because a lost notification only delays deliveries until the next poll.
+            let settings = [("synchronous_commit", "off")];
+            let options = adapt_options(self.login.options(), self.link.features(), &settings);
+            *connection = connect(&options).await.ok();
         }
         let Some(open) = connection else { return };
         // Neither the channel name nor the payload can contain a quote, so both are safe to inline. This uses
@@ -280,10 +265,7 @@ impl Sending {
             "SELECT pg_notify('{}', '{payload}')",
             self.channel
         )));
-        if !matches!(
-            timeout(SERVER_TIMEOUT, notify.execute(open)).await,
-            Some(Ok(_))
-        ) {
+        if within(SERVER_TIMEOUT, notify.execute(open)).await.is_err() {
             // Drop the connection. If the notification is lost, workers find the deliveries at their next poll.
             *connection = None;
         }
