@@ -10,7 +10,7 @@ use futures_util::FutureExt;
 use tokio::sync::Mutex;
 
 use super::reporter::{Reporter, current_reading};
-use super::supervise;
+use super::supervise::Tasks;
 use crate::admin::Admin;
 use crate::clock::Timestamp;
 use crate::dispatch::Shared;
@@ -22,7 +22,6 @@ use crate::store::{
     EventStore, PurgeRequest, Purged, Statistics, StoreTransaction, TransactionOptions,
 };
 use crate::subscriptions::worker;
-use crate::task::AbortOnDrop;
 
 /// How often the probe checks whether the store has responded recently.
 const PROBE_INTERVAL: Duration = Duration::from_secs(1);
@@ -33,89 +32,48 @@ const ERASE_INTERVAL: Duration = Duration::from_secs(60);
 
 /// `first_purge` is the time until the first purge.
 pub(super) fn start(
-    engine: &Arc<Engine>,
+    engine: &Engine,
     dispatchers: &Arc<Shared>,
     first_purge: Duration,
-) -> Vec<AbortOnDrop> {
-    let mut tasks: Vec<AbortOnDrop> = Vec::new();
+    tasks: &mut Tasks,
+) {
     if worker::subscribes_at_start(engine) {
-        let work = worker::keep_adding_past_events;
-        tasks.push(supervise::spawn(
-            engine,
-            "backfill task",
-            Stage::Backfill,
-            work,
-        ));
+        let backfill = worker::keep_adding_past_events;
+        tasks.spawn("backfill task", Stage::Backfill, backfill);
         if engine.options.dispatcher.enabled {
-            let work = worker::keep_alive;
-            tasks.push(supervise::spawn(
-                engine,
-                "subscription task",
-                Stage::Renew,
-                work,
-            ));
+            tasks.spawn("subscription task", Stage::Renew, worker::keep_alive);
         }
     }
-    tasks.push(supervise::spawn(
-        engine,
-        "payload erasing task",
-        Stage::Purge,
-        erase_regularly,
-    ));
+    tasks.spawn("payload erasing task", Stage::Purge, erase_regularly);
     let first_purge = engine.clock.monotonic().saturating_add(first_purge);
-    tasks.push(supervise::spawn(
-        engine,
-        "retention cleanup task",
-        Stage::Purge,
-        move |engine| purge_regularly(engine, first_purge),
-    ));
-    tasks.push(supervise::spawn(
-        engine,
-        "store probe task",
-        Stage::Watch,
-        listen,
-    ));
-    if engine
-        .handlers
-        .by_id
-        .values()
-        .any(|spec| spec.transactional)
-    {
-        tasks.push(supervise::spawn(
-            engine,
-            "transaction probe task",
-            Stage::Watch,
-            probe_transactions,
-        ));
+    let purge = move |engine| purge_regularly(engine, first_purge);
+    tasks.spawn("retention cleanup task", Stage::Purge, purge);
+    tasks.spawn("store probe task", Stage::Watch, listen);
+    let mut specs = engine.handlers.by_id.values();
+    if specs.any(|spec| spec.transactional) {
+        tasks.spawn("transaction probe task", Stage::Watch, probe_transactions);
     }
     if let Some(interval) = engine.options.backlog_interval {
         let read = move |engine| read_backlog_regularly(engine, interval);
-        tasks.push(supervise::spawn(
-            engine,
-            "backlog reader task",
-            Stage::Backlog,
-            read,
-        ));
+        tasks.spawn("backlog reader task", Stage::Backlog, read);
         // A separate task, because reading the backlog can hang.
         let dispatchers = dispatchers.clone();
         let check = move |engine| check_worker_regularly(engine, dispatchers.clone(), interval);
-        let task = supervise::spawn(engine, "worker check task", Stage::Backlog, check);
-        tasks.push(task);
+        tasks.spawn("worker check task", Stage::Backlog, check);
     }
-    tasks
 }
 
 /// The task that reports. What it has gathered outlives it, for the last report.
 pub(super) struct Reporting {
-    task: AbortOnDrop,
+    task: Tasks,
     reporter: Arc<Mutex<Reporter>>,
 }
 
 impl Reporting {
     pub(super) fn start(engine: &Arc<Engine>, reporter: Reporter) -> Self {
         let reporter = Arc::new(Mutex::new(reporter));
-        let shared = reporter.clone();
-        let task = supervise::spawn(engine, "worker report task", Stage::Backlog, move |_| {
+        let (shared, mut task) = (reporter.clone(), Tasks::of(engine));
+        task.spawn("worker report task", Stage::Backlog, move |_| {
             let reporter = shared.clone();
             async move { reporter.lock().await.run().await }
         });

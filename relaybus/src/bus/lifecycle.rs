@@ -8,7 +8,7 @@ use tokio::sync::Notify;
 use super::announcer::Announcer;
 use super::reporter::Reporter;
 use super::stop::StopResult;
-use super::supervise::Dispatcher;
+use super::supervise::{Dispatcher, Tasks};
 use super::transport_owners::Owned;
 use super::{background, warnings};
 use crate::catalog::Declarations;
@@ -304,10 +304,10 @@ impl Lifecycle {
         drop(store.prepare_handlers(&handlers).await);
         // Before the transports, so that the handlers are owed every message that this process receives.
         Box::pin(worker::subscribe(engine)).await?;
-        let mut tasks: Vec<AbortOnDrop> = Vec::new();
+        let mut tasks: Tasks = Tasks::of(engine);
         #[cfg(feature = "cron")]
-        tasks.extend(self.start_schedules().await?);
-        tasks.extend(self.start_announcer().await?);
+        self.start_schedules(&mut tasks).await;
+        self.start_announcer(&mut tasks).await?;
         self.connect().await?;
         let dispatches = engine.options.dispatcher.enabled && !engine.handlers.by_id.is_empty();
         let mut watch = None;
@@ -339,38 +339,29 @@ impl Lifecycle {
             let start = |one| Dispatcher::start(engine, self.states(), &self.dispatchers, one);
             dispatchers.extend(Assignment::of_a_bus(engine).map(start));
         }
-        tasks.extend(background::start(engine, &self.dispatchers, first_purge));
+        background::start(engine, &self.dispatchers, first_purge, &mut tasks);
         if engine.store.backend().capabilities().timers {
             let timers: Arc<Timers> = self.timers.clone();
-            tasks.push(super::supervise::spawn(
-                engine,
-                "timer task",
-                Stage::Timers,
-                move |engine| timers.clone().run(engine),
-            ));
+            let run = move |engine| timers.clone().run(engine);
+            tasks.spawn("timer task", Stage::Timers, run);
         }
         Ok(Running {
             reporting: reporter.map(|reporter| background::Reporting::start(engine, reporter)),
             dispatchers,
-            background: tasks,
+            background: tasks.running,
             watch,
         })
     }
 
-    async fn start_announcer(&self) -> Result<Option<AbortOnDrop>> {
-        let engine = &self.engine;
-        let (Some(announcer), true) = (self.announcer.clone(), engine.options.dispatcher.enabled)
-        else {
-            return Ok(None);
-        };
-        announcer.begin().await?;
-        let run = move |_| announcer.clone().run();
-        Ok(Some(super::supervise::spawn(
-            engine,
-            "dead letter task",
-            Stage::Announce,
-            run,
-        )))
+    async fn start_announcer(&self, tasks: &mut Tasks) -> Result {
+        if let Some(announcer) = self.announcer.clone()
+            && self.engine.options.dispatcher.enabled
+        {
+            announcer.begin().await?;
+            let run = move |_| announcer.clone().run();
+            tasks.spawn("dead letter task", Stage::Announce, run);
+        }
+        Ok(())
     }
 
     /// Publishes the due ticks and timers, and returns the first error.

@@ -4,12 +4,11 @@ use std::sync::Arc;
 
 use super::builder::RelayBusBuilder;
 use super::lifecycle::Lifecycle;
-use super::supervise;
+use super::supervise::Tasks;
 use crate::error::Result;
 use crate::observe::Stage;
 use crate::recurring::{Recurring, Ticker};
 use crate::store::EventStore;
-use crate::task::AbortOnDrop;
 
 /// # Recurring events
 impl<S: EventStore> RelayBusBuilder<S> {
@@ -28,20 +27,14 @@ impl Lifecycle {
         self
     }
 
-    pub(super) async fn start_schedules(&self) -> Result<Vec<AbortOnDrop>> {
-        let mut tasks: Vec<AbortOnDrop> = Vec::new();
+    pub(super) async fn start_schedules(&self, tasks: &mut Tasks) {
         for ticker in &self.tickers {
-            ticker.start().await?;
+            // If the first check fails, the bus starts anyway and the task retries.
+            drop(ticker.check().await);
             let ticker: Arc<Ticker> = ticker.clone();
             let run = move |_| ticker.clone().run();
-            tasks.push(supervise::spawn(
-                &self.engine,
-                "recurring event task",
-                Stage::Recurring,
-                run,
-            ));
+            tasks.spawn("recurring event task", Stage::Recurring, run);
         }
-        Ok(tasks)
     }
 
     /// Checks every schedule, and returns the first error.

@@ -45,65 +45,60 @@ impl Waits {
     }
 }
 
-/// What runs and panics again and again.
-struct Supervised<'a> {
-    engine: &'a Engine,
-    /// Its name, and the stage of its failures.
+/// Runs the task named `what`. If it panics, returns the delay before its restart, and the error that was reported.
+async fn supervised(
+    engine: &Engine,
     what: &'static str,
     stage: Stage,
-    waits: Waits,
+    waits: &mut Waits,
+    work: impl Future<Output = ()>,
+) -> Option<(Duration, Error)> {
+    let began = engine.clock.monotonic();
+    let panic = AssertUnwindSafe(work).catch_unwind().await.err()?;
+    let wait = waits.next(engine.clock.monotonic().saturating_sub(began));
+    let text = panic_text(panic);
+    let error = Error::lifecycle(format!(
+        "the {what} panicked (`{text}`) and will restart in {wait:?}"
+    ));
+    tracing::error!(
+        wait_ms = wait.as_millis(),
+        panic = text,
+        "the {} of the bus panicked",
+        Escaped(&what)
+    );
+    engine.observers.failure(stage, &error);
+    Some((wait, error))
 }
 
-impl<'a> Supervised<'a> {
-    fn new(engine: &'a Engine, what: &'static str, stage: Stage) -> Self {
-        Self {
-            engine,
-            what,
-            stage,
-            waits: Waits(FIRST_WAIT),
-        }
-    }
-
-    /// Runs `work` to its end, or to its panic: then how long to wait, and what to tell.
-    async fn run(&mut self, work: impl Future<Output = ()>) -> Option<(Duration, Error)> {
-        let began = self.engine.clock.monotonic();
-        let panic = AssertUnwindSafe(work).catch_unwind().await.err()?;
-        let wait = self
-            .waits
-            .next(self.engine.clock.monotonic().saturating_sub(began));
-        let text = panic_text(panic);
-        let error = Error::lifecycle(format!(
-            "the {} panicked (`{text}`) and will restart in {wait:?}",
-            self.what
-        ));
-        tracing::error!(
-            wait_ms = wait.as_millis(),
-            panic = text,
-            "the {} of the bus panicked",
-            Escaped(&self.what)
-        );
-        self.engine.observers.failure(self.stage, &error);
-        Some((wait, error))
-    }
+/// Background tasks of a bus. Dropping this value aborts them.
+pub(super) struct Tasks {
+    engine: Arc<Engine>,
+    pub(super) running: Vec<AbortOnDrop>,
 }
 
-/// Starts a task of the bus that ends with its guard.
-pub(super) fn spawn<F>(
-    engine: &Arc<Engine>,
-    what: &'static str,
-    stage: Stage,
-    mut work: impl FnMut(Arc<Engine>) -> F + Send + 'static,
-) -> AbortOnDrop
-where
-    F: Future<Output = ()> + Send + 'static,
-{
-    let engine = engine.clone();
-    AbortOnDrop(task::spawn(async move {
-        let mut supervised = Supervised::new(&engine, what, stage);
-        while let Some((wait, _)) = supervised.run(work(engine.clone())).await {
-            engine.clock.sleep(wait).await;
-        }
-    }))
+impl Tasks {
+    pub(super) fn of(engine: &Arc<Engine>) -> Self {
+        let (engine, running) = (engine.clone(), Vec::new());
+        Self { engine, running }
+    }
+
+    /// Starts a task that calls `work` again after each panic.
+    pub(super) fn spawn<F: Future<Output = ()> + Send + 'static>(
+        &mut self,
+        what: &'static str,
+        stage: Stage,
+        mut work: impl FnMut(Arc<Engine>) -> F + Send + 'static,
+    ) {
+        let engine = self.engine.clone();
+        self.running.push(AbortOnDrop(task::spawn(async move {
+            let mut waits = Waits(FIRST_WAIT);
+            while let Some((wait, _)) =
+                supervised(&engine, what, stage, &mut waits, work(engine.clone())).await
+            {
+                engine.clock.sleep(wait).await;
+            }
+        })));
+    }
 }
 
 /// A dispatcher of a running bus.
@@ -204,7 +199,7 @@ async fn dispatch(
     flights: watch::Sender<usize>,
     now: Arc<Mutex<Now>>,
 ) {
-    let mut supervised = Supervised::new(&engine, "dispatcher", Stage::Dispatch);
+    let mut waits = Waits(FIRST_WAIT);
     loop {
         let (phases_of_loop, flights) = (phases.clone(), flights.clone());
         let started = async {
@@ -222,7 +217,8 @@ async fn dispatch(
             };
             dispatch_loop.run(phases_of_loop).await;
         };
-        let Some((wait, error)) = supervised.run(started).await else {
+        let ran = supervised(&engine, "dispatcher", Stage::Dispatch, &mut waits, started);
+        let Some((wait, error)) = ran.await else {
             return;
         };
         lock(&now).fault = Some(ErrorInfo::of(&error));

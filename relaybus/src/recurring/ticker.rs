@@ -62,12 +62,6 @@ impl Ticker {
         schedules.into_iter().map(ticker).map(Arc::new).collect()
     }
 
-    /// Makes the first check. If that fails, the bus starts anyway and [`Ticker::run`] retries.
-    pub(crate) async fn start(&self) -> Result {
-        let _ = self.check().await;
-        Ok(())
-    }
-
     pub(crate) async fn run(self: Arc<Self>) {
         let engine: &Engine = &self.engine;
         loop {
