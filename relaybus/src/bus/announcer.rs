@@ -70,11 +70,8 @@ impl Announcer {
         let engine: &Engine = &self.engine;
         loop {
             engine.clock.sleep(MIN_PAUSE).await;
-            tokio::select! {
-                biased;
-                () = engine.dead_letters.notified() => {}
-                () = engine.clock.sleep(INTERVAL) => {}
-            }
+            let died = engine.dead_letters.notified();
+            engine.timeout(INTERVAL, died).await;
             if let Some(error) = self.pass().await.map_or_else(Some, |pass| pass.error) {
                 engine.observers.failure(Stage::Announce, &error);
             }

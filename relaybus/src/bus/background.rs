@@ -114,11 +114,8 @@ async fn purge_if_needed(engine: &Engine) -> Result {
 
 async fn erase_regularly(engine: Arc<Engine>) {
     loop {
-        tokio::select! {
-            biased;
-            () = engine.finished_events.full() => {}
-            () = engine.clock.sleep(ERASE_INTERVAL) => {}
-        }
+        let full = engine.finished_events.full();
+        engine.timeout(ERASE_INTERVAL, full).await;
         erase_finished(&engine).await;
     }
 }

@@ -136,11 +136,9 @@ impl Engine {
     /// Probes the store by querying its time. Returns whether the store has a clock of its own.
     pub(super) async fn ask_the_store(&self) -> Result<bool> {
         let sent = self.clock.monotonic();
-        let told = tokio::select! {
-            biased;
-            told = self.store.outbox().server_time() => told,
-            () = self.clock.sleep(STORE_TIMEOUT) => Err(silent()),
-        };
+        let query = self.store.outbox().server_time();
+        let told = self.timeout(STORE_TIMEOUT, query).await;
+        let told = told.unwrap_or_else(|| Err(silent()));
         if let Ok(Some(told)) = told {
             self.store_time.learn(sent, told, self.clock.monotonic());
         }
@@ -157,12 +155,7 @@ impl Engine {
     pub(super) async fn try_the_store(&self) {
         let query = EventQuery::all().limit(1);
         let read = self.store.admin().list_events(&query);
-        let answers = tokio::select! {
-            biased;
-            events = read => events.is_ok(),
-            () = self.clock.sleep(STORE_TIMEOUT) => false,
-        };
-        if answers {
+        if let Some(Ok(_)) = self.timeout(STORE_TIMEOUT, read).await {
             self.store_answers.answered(self.clock.monotonic());
         }
     }
@@ -176,19 +169,12 @@ impl Engine {
             // store that is slow.
             let counted = task::spawn(async move {
                 let _guard = guard;
-                tokio::select! {
-                    biased;
-                    counted = engine.store.parts().statistics(engine.now()) => Some(counted),
-                    () = engine.clock.sleep(COUNT_TIMEOUT) => None,
-                }
+                let count = engine.store.parts().statistics(engine.now());
+                engine.timeout(COUNT_TIMEOUT, count).await
             });
             counted.await.ok().flatten()
         };
-        tokio::select! {
-            biased;
-            counted = counting => counted,
-            () = self.clock.sleep(STORE_TIMEOUT) => None,
-        }
+        self.timeout(STORE_TIMEOUT, counting).await.flatten()
     }
 }
 

@@ -222,11 +222,7 @@ async fn close(lifecycle: &Arc<Lifecycle>, times: Times) -> bool {
 
 async fn ended_by<F: Future>(engine: &Engine, ending: F, deadline: Duration) -> bool {
     let left = deadline.saturating_sub(engine.clock.monotonic());
-    tokio::select! {
-        biased;
-        _ = ending => true,
-        () = engine.clock.sleep(left) => false,
-    }
+    engine.timeout(left, ending).await.is_some()
 }
 
 async fn close_all(engine: Arc<Engine>) {

@@ -1,8 +1,8 @@
 //! `RelayBus::wait_for`: checks that the handler takes the event, and waits for a result from `engine::waiters`.
 
-use std::{pin::pin, sync::Arc, time::Duration};
+use std::{sync::Arc, time::Duration};
 
-use futures_util::future::{BoxFuture, select};
+use futures_util::future::BoxFuture;
 use tokio::sync::{Notify, mpsc};
 
 use super::RelayBus;
@@ -73,8 +73,9 @@ fn boxed<'a>(
         };
         let expired = async {
             engine.clock.sleep(timeout).await;
-            let limit = engine.clock.sleep(FIRST_CHECK_TIMEOUT);
-            select(pin!(checked.notified()), limit).await;
+            engine
+                .timeout(FIRST_CHECK_TIMEOUT, checked.notified())
+                .await;
         };
         tokio::select! {
             biased;

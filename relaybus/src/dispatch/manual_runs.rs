@@ -87,11 +87,8 @@ impl ManualRuns {
     /// handler that blocks its thread cannot be cancelled.
     pub(super) async fn abandoned_ended(&self, engine: &Engine) {
         let is_abandoned = |run: &ManualRun| run.is_abandoned.load(Ordering::SeqCst);
-        tokio::select! {
-            biased;
-            () = self.none_left(is_abandoned) => {}
-            () = engine.clock.sleep(engine.options.dispatcher.poll_interval) => {}
-        }
+        let limit = engine.options.dispatcher.poll_interval;
+        engine.timeout(limit, self.none_left(is_abandoned)).await;
     }
 
     async fn none_left(&self, of: impl Fn(&ManualRun) -> bool) {

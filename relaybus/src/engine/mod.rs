@@ -199,6 +199,15 @@ impl Engine {
             .sleep(longest.min(LAST).mul_f64(self.chance.unit()))
     }
 
+    /// Awaits `work`, or drops it and returns `None` once `limit` has passed. It polls `work` at least once.
+    pub(crate) async fn timeout<F: Future>(&self, limit: Duration, work: F) -> Option<F::Output> {
+        tokio::select! {
+            biased;
+            done = work => Some(done),
+            () = self.clock.sleep(limit) => None,
+        }
+    }
+
     /// Called after a commit through this bus. Wakes the dispatcher, unless the store does so itself.
     pub(crate) fn committed(&self) {
         if !self.hears_commits.load(Ordering::Relaxed) {

@@ -107,11 +107,8 @@ async fn poll(engine: Arc<Engine>) {
         // New waiters gather meanwhile, so that a stream of them cannot keep a connection busy.
         let took: Duration = clock.monotonic().saturating_sub(began);
         clock.sleep((took * 4).min(POLL_INTERVAL / 2)).await;
-        tokio::select! {
-            biased;
-            () = engine.waiters.added.notified() => {}
-            () = clock.sleep(next_poll.saturating_sub(clock.monotonic())) => {}
-        }
+        let left: Duration = next_poll.saturating_sub(clock.monotonic());
+        engine.timeout(left, engine.waiters.added.notified()).await;
         began = clock.monotonic();
     }
 }

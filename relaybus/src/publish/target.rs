@@ -1,10 +1,9 @@
 //! The target of a publish: the caller's transaction, or a separate transaction that the store opens.
 
-use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::future::{BoxFuture, Either, select};
+use futures_util::future::BoxFuture;
 
 use crate::clock::Timestamp;
 use crate::engine::{Engine, Isolated};
@@ -79,11 +78,8 @@ impl<'a, S: EventStore, H: HandleOf<S::Family> + ?Sized> Target<'a, S, H> {
 /// A store that has no free connection, or fails, does not hold up the publish, which then relies on the last reading.
 fn server_time_if_available(engine: &Engine) -> BoxFuture<'_, Option<Timestamp>> {
     Box::pin(async {
-        let timeout = pin!(engine.clock.sleep(CLOCK_TIMEOUT));
-        match select(pin!(engine.store.outbox().server_time()), timeout).await {
-            Either::Left((time, _)) => time.ok().flatten(),
-            Either::Right(_) => None,
-        }
+        let query = engine.store.outbox().server_time();
+        engine.timeout(CLOCK_TIMEOUT, query).await?.ok().flatten()
     })
 }
 

@@ -118,11 +118,11 @@ pub(crate) async fn keep_adding_past_events(engine: Arc<Engine>) {
         if let Err(error) = add_past_events(&engine, None).await {
             engine.observers.failure(Stage::Backfill, &error);
         }
-        let is_marked: bool = engine.subscribers.is_marked();
-        tokio::select! {
-            biased;
-            () = engine.subscribers.until_marked(true), if !is_marked => {}
-            () = engine.clock.sleep(if is_marked { MARKED_INTERVAL } else { INTERVAL }) => {}
+        if engine.subscribers.is_marked() {
+            engine.clock.sleep(MARKED_INTERVAL).await;
+        } else {
+            let marked = engine.subscribers.until_marked(true);
+            engine.timeout(INTERVAL, marked).await;
         }
     }
 }
