@@ -96,9 +96,7 @@ async fn purge_regularly(engine: Arc<Engine>, first: Duration) {
     loop {
         engine.clock.sleep(wait).await;
         wait = engine.options.retention.interval;
-        if let Err(error) = purge_if_needed(&engine).await {
-            engine.observers.failure(Stage::Purge, &error);
-        }
+        engine.report_error(Stage::Purge, purge_if_needed(&engine).await);
     }
 }
 
@@ -123,17 +121,13 @@ async fn erase_regularly(engine: Arc<Engine>) {
 /// After an error, the next purge erases the events.
 pub(super) async fn erase_finished(engine: &Engine) {
     engine.finish_own_erasures().await;
-    if let Err(error) = engine.erase_finished().await {
-        engine.observers.failure(Stage::Purge, &error);
-    }
+    engine.report_error(Stage::Purge, engine.erase_finished().await);
 }
 
 async fn read_backlog_regularly(engine: Arc<Engine>, interval: Duration) {
     loop {
         engine.clock.sleep(interval).await;
-        if let Err(error) = read_backlog(&engine).await {
-            engine.observers.failure(Stage::Backlog, &error);
-        }
+        engine.report_error(Stage::Backlog, read_backlog(&engine).await);
     }
 }
 
@@ -248,9 +242,7 @@ impl Engine {
 
     async fn finish_erasures(&self) {
         let admin = Admin::new(self.store.clone(), self.clock.clone());
-        if let Err(error) = Box::pin(admin.finish_erasures()).await {
-            self.observers.failure(Stage::Purge, &error);
-        }
+        self.report_error(Stage::Purge, Box::pin(admin.finish_erasures()).await);
     }
 
     /// Deletes what is past its retention, in small store calls.

@@ -227,13 +227,9 @@ async fn ended_by<F: Future>(engine: &Engine, ending: F, deadline: Duration) -> 
 
 async fn close_all(engine: Arc<Engine>) {
     for transport in engine.transports.values() {
-        if let Err(error) = transport.close().await {
-            engine.observers.failure(Stage::Stop, &error);
-        }
+        engine.report_error(Stage::Stop, transport.close().await);
     }
-    if engine.sharer.leave()
-        && let Err(error) = engine.store.backend().close().await
-    {
-        engine.observers.failure(Stage::Stop, &error);
+    if engine.sharer.leave() {
+        engine.report_error(Stage::Stop, engine.store.backend().close().await);
     }
 }

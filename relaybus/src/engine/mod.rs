@@ -69,7 +69,7 @@ use crate::error::Result;
 use crate::escaped::Escaped;
 use crate::event::{EventId, EventIds, EventType};
 use crate::handler_id::HandlerId;
-use crate::observe::Observers;
+use crate::observe::{Observers, Stage};
 use crate::panics::lock;
 use crate::retry::RetryPolicy;
 use crate::seal::Sealer;
@@ -205,6 +205,13 @@ impl Engine {
             biased;
             done = work => Some(done),
             () = self.clock.sleep(limit) => None,
+        }
+    }
+
+    /// Reports the error of background work to the log and the observers.
+    pub(crate) fn report_error(&self, stage: Stage, result: Result) {
+        if let Err(error) = result {
+            self.observers.failure(stage, &error);
         }
     }
 

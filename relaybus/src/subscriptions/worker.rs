@@ -106,18 +106,14 @@ fn is_subscribing(engine: &Engine) -> bool {
 pub(crate) async fn keep_alive(engine: Arc<Engine>) {
     loop {
         engine.clock.sleep(INTERVAL).await;
-        if let Err(error) = renew(&engine).await {
-            engine.observers.failure(Stage::Renew, &error);
-        }
+        engine.report_error(Stage::Renew, renew(&engine).await);
     }
 }
 
 /// The task that runs the catch-ups and backfills of the bus's handlers.
 pub(crate) async fn keep_adding_past_events(engine: Arc<Engine>) {
     loop {
-        if let Err(error) = add_past_events(&engine, None).await {
-            engine.observers.failure(Stage::Backfill, &error);
-        }
+        engine.report_error(Stage::Backfill, add_past_events(&engine, None).await);
         if engine.subscribers.is_marked() {
             engine.clock.sleep(MARKED_INTERVAL).await;
         } else {
@@ -236,9 +232,7 @@ async fn register(engine: &Engine, since: Option<Timestamp>, describes: bool) ->
         store.renew_subscriptions(&wanted).await
     };
     // These notes must not keep a bus from starting while its database is read-only.
-    if let Err(error) = noted.await {
-        engine.observers.failure(Stage::Renew, &error);
-    }
+    engine.report_error(Stage::Renew, noted.await);
     Ok(())
 }
 
