@@ -235,7 +235,8 @@ impl<S: EventStore> RelayBus<S> {
 impl Lifecycle {
     fn is_ready(&self) -> bool {
         let engine = &self.engine;
-        self.is_working()
+        self.is_running()
+            && self.dispatcher_fault().is_none()
             && !self.dispatchers.bus_sessions.lacks_a_session()
             && !engine.store_answers.is_silent()
             && !engine.store_answers.rejects_dispatch()

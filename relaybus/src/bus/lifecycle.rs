@@ -61,18 +61,6 @@ enum State {
     Stopped(StopResult),
 }
 
-impl State {
-    fn name(&self) -> &'static str {
-        match self {
-            Self::Idle => "idle",
-            Self::Starting => "starting",
-            Self::Running(_) => "running",
-            Self::Stopping => "stopping",
-            Self::Stopped(_) => "stopped",
-        }
-    }
-}
-
 /// What a running bus keeps alive.
 #[derive(Default)]
 pub(super) struct Running {
@@ -128,12 +116,6 @@ impl Lifecycle {
         matches!(*lock(&self.state), State::Running(_))
     }
 
-    /// Whether it is running, and so is its dispatcher where it has one: only a panic ends
-    /// that before a stop.
-    pub(crate) fn is_working(&self) -> bool {
-        self.is_running() && self.dispatcher_fault().is_none()
-    }
-
     /// Why the dispatcher of a running bus does not work.
     pub(crate) fn dispatcher_fault(&self) -> Option<ErrorInfo> {
         match &*lock(&self.state) {
@@ -176,39 +158,19 @@ impl Lifecycle {
 
     fn begin_start(&self) -> Result<Starting<'_>> {
         let mut state = lock(&self.state);
-        match &*state {
+        let cause: &str = match *state {
             State::Idle => {
                 *state = State::Starting;
-                Ok(Starting(Some(self)))
+                return Ok(Starting(self));
             }
-            other => {
-                let todo = if matches!(other, State::Stopped(_)) {
-                    "so build a new bus"
-                } else {
-                    "so do not call `start` again"
-                };
-                Err(Error::lifecycle(format!(
-                    "the bus cannot be started: it is {}, {todo}",
-                    other.name()
-                )))
-            }
-        }
-    }
-
-    fn finish_start(&self, running: Result<Running>) -> Result<()> {
-        let mut state = lock(&self.state);
-        match running {
-            Ok(running) => {
-                *state = State::Running(running);
-                self.engine.is_running.store(true, Ordering::Relaxed);
-                Ok(())
-            }
-            // A failed start leaves the bus idle: the cause can be removed and the start repeated.
-            Err(error) => {
-                *state = State::Idle;
-                Err(error)
-            }
-        }
+            State::Starting => "starting, so do not call `start` again",
+            State::Running(_) => "running, so do not call `start` again",
+            State::Stopping => "stopping, so do not call `start` again",
+            State::Stopped(_) => "stopped, so build a new bus",
+        };
+        Err(Error::lifecycle(format!(
+            "the bus cannot be started: it is {cause}"
+        )))
     }
 
     pub(super) fn begin_stop(&self) -> Result<StopOf> {
@@ -239,31 +201,29 @@ impl Lifecycle {
     }
 }
 
-/// A start that has begun. One that is dropped half-way leaves the bus idle.
-struct Starting<'a>(Option<&'a Lifecycle>);
+/// A start that has begun. One that fails or is dropped half-way leaves the bus idle, so that it can be repeated.
+struct Starting<'a>(&'a Lifecycle);
 
 impl Starting<'_> {
-    fn finish(mut self, running: Result<Running>) -> Result<()> {
-        // Once it has ended, the state may be that of the next start.
-        self.0
-            .take()
-            .map_or(Ok(()), |lifecycle| lifecycle.finish_start(running))
+    fn succeeded(self, running: Running) {
+        let mut state = lock(&self.0.state);
+        *state = State::Running(running);
+        self.0.engine.is_running.store(true, Ordering::Relaxed);
+        std::mem::forget(self);
     }
 }
 
 impl Drop for Starting<'_> {
     fn drop(&mut self) {
-        if let Some(lifecycle) = self.0 {
-            *lock(&lifecycle.state) = State::Idle;
-        }
+        *lock(&self.0.state) = State::Idle;
     }
 }
 
 impl Lifecycle {
     pub(crate) async fn start(self: &Arc<Self>) -> Result<()> {
         let starting = self.begin_start()?;
-        let running = self.start_parts().await;
-        starting.finish(running)?;
+        let running = self.start_parts().await?;
+        starting.succeeded(running);
         warnings::log_start(&self.engine);
         Ok(())
     }
