@@ -296,7 +296,8 @@ impl Lifecycle {
             engine
                 .hears_commits
                 .store(watch.is_some(), Ordering::Relaxed);
-            let start = |one| Dispatcher::start(engine, self.states(), &self.dispatchers, one);
+            let start =
+                |one| Dispatcher::start(engine, self.states(), self.dispatchers.clone(), one);
             dispatchers.extend(Assignment::of_a_bus(engine).map(start));
         }
         background::start(engine, &self.dispatchers, first_purge, &mut tasks);

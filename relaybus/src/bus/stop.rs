@@ -180,12 +180,12 @@ async fn end_dispatcher(
     mut dispatcher: Dispatcher,
     times: Times,
 ) -> Option<usize> {
-    dispatcher.enter(Phase::Draining);
+    dispatcher.phase.send_replace(Phase::Draining);
     if ended_by(engine, &mut dispatcher.task, times.cancel_at).await {
         return None;
     }
-    dispatcher.enter(Phase::Cancelling);
-    dispatcher.stop_now();
+    dispatcher.phase.send_replace(Phase::Cancelling);
+    dispatcher.stop_now.cancel();
     if ended_by(engine, &mut dispatcher.task, times.deadline).await {
         return None;
     }

@@ -104,60 +104,49 @@ impl Tasks {
 /// A dispatcher of a running bus.
 pub(super) struct Dispatcher {
     /// Its task has one too, so that the dispatcher always hears of the last phase.
-    phase: watch::Sender<Phase>,
+    pub(super) phase: watch::Sender<Phase>,
     pub(super) in_flight: watch::Receiver<usize>,
     pub(super) task: JoinHandle<()>,
     pub(super) assignment: Arc<Assignment>,
-    now: Arc<Mutex<Now>>,
-}
-
-/// What is known of the dispatcher at the moment.
-#[derive(Default)]
-struct Now {
-    /// Cancels what it runs.
-    stop: CancellationToken,
+    /// Cancels its running handlers.
+    pub(super) stop_now: CancellationToken,
     /// Why it is down.
-    fault: Option<ErrorInfo>,
+    fault: Arc<Mutex<Option<ErrorInfo>>>,
 }
 
 impl Dispatcher {
     pub(super) fn start(
         engine: &Arc<Engine>,
         states: Arc<States>,
-        shared: &Arc<Shared>,
+        shared: Arc<Shared>,
         assignment: Assignment,
     ) -> Self {
         let (phase, phases) = watch::channel(Phase::Running);
         let (flights, in_flight) = watch::channel(0);
-        let (now, assignment) = (Arc::default(), Arc::new(assignment));
-        let work = dispatch(
-            engine.clone(),
-            states,
-            shared.clone(),
-            assignment.clone(),
-            phases,
-            flights,
-            Arc::clone(&now),
-        );
-        let sender = phase.clone();
-        let task = task::spawn(work.map(|()| drop(sender)));
+        let (assignment, stop_now) = (Arc::new(assignment), CancellationToken::new());
+        let (assigned, stop) = (assignment.clone(), stop_now.clone());
+        let new_loop = move |engine| {
+            let (process, assigned) = (&shared.process_dispatchers, assigned.clone());
+            DispatchLoop::new(
+                engine,
+                &states,
+                shared.clone(),
+                process,
+                assigned,
+                stop.clone(),
+            )
+            .reporting(flights.clone())
+        };
+        let (fault, sender) = (Arc::default(), phase.clone());
+        let work = dispatch(engine.clone(), new_loop, phases, Arc::clone(&fault));
         Self {
             phase,
             in_flight,
-            task,
+            task: task::spawn(work.map(|()| drop(sender))),
             assignment,
-            now,
+            stop_now,
+            fault,
         }
-    }
-
-    /// Tells it how far the stop has come.
-    pub(super) fn enter(&self, phase: Phase) {
-        self.phase.send_replace(phase);
-    }
-
-    /// Cancels what it runs.
-    pub(super) fn stop_now(&self) {
-        lock(&self.now).stop.cancel();
     }
 
     /// Whether it has ended for good.
@@ -167,7 +156,7 @@ impl Dispatcher {
 
     /// Why it does not work, when it does not.
     pub(super) fn fault(&self) -> Option<ErrorInfo> {
-        let fault = lock(&self.now).fault.clone();
+        let fault = lock(&self.fault).clone();
         let ended = || {
             ErrorInfo::of(&Error::lifecycle(
                 "the dispatcher has ended permanently: restart the process",
@@ -192,36 +181,22 @@ impl Drop for Dispatcher {
 
 async fn dispatch(
     engine: Arc<Engine>,
-    states: Arc<States>,
-    shared: Arc<Shared>,
-    assignment: Arc<Assignment>,
+    new_loop: impl Fn(Arc<Engine>) -> DispatchLoop,
     mut phases: watch::Receiver<Phase>,
-    flights: watch::Sender<usize>,
-    now: Arc<Mutex<Now>>,
+    fault: Arc<Mutex<Option<ErrorInfo>>>,
 ) {
     let mut waits = Waits(FIRST_WAIT);
     loop {
-        let (phases_of_loop, flights) = (phases.clone(), flights.clone());
         let started = async {
-            let dispatch_loop = DispatchLoop::new(
-                engine.clone(),
-                &states,
-                shared.clone(),
-                &shared.process_dispatchers,
-                assignment.clone(),
-            )
-            .reporting(flights);
-            *lock(&now) = Now {
-                stop: dispatch_loop.stop_now(),
-                fault: None,
-            };
-            dispatch_loop.run(phases_of_loop).await;
+            let dispatch_loop: DispatchLoop = new_loop(engine.clone());
+            *lock(&fault) = None;
+            dispatch_loop.run(phases.clone()).await;
         };
         let ran = supervised(&engine, "dispatcher", Stage::Dispatch, &mut waits, started);
         let Some((wait, error)) = ran.await else {
             return;
         };
-        lock(&now).fault = Some(ErrorInfo::of(&error));
+        *lock(&fault) = Some(ErrorInfo::of(&error));
         tokio::select! {
             biased;
             _ = phases.wait_for(|phase| *phase != Phase::Running) => return,

@@ -25,27 +25,18 @@ pub(crate) struct ManualRuns {
 /// One `run_once` or `drain` call.
 #[derive(Debug)]
 pub(super) struct ManualRun {
-    /// Cancels the run's handlers.
-    stop: CancellationToken,
-    /// Set when the caller has dropped its future.
-    is_abandoned: AtomicBool,
-}
-
-impl ManualRun {
-    /// Cancels the run's handlers because the caller has dropped its future.
-    pub(super) fn abandon(&self) {
-        self.is_abandoned.store(true, Ordering::SeqCst);
-        self.stop.cancel();
-    }
+    /// Cancelled when the caller has dropped its future.
+    pub(super) abandoned: CancellationToken,
+    /// Cancels the run's handlers. It is a child of `abandoned`.
+    pub(super) stop: CancellationToken,
 }
 
 impl ManualRuns {
-    /// Registers a new run. `stop` cancels its handlers.
-    pub(super) fn begin(&self, stop: CancellationToken) -> Result<Arc<ManualRun>> {
-        let run = Arc::new(ManualRun {
-            stop,
-            is_abandoned: AtomicBool::new(false),
-        });
+    /// Registers a new run.
+    pub(super) fn begin(&self) -> Result<Arc<ManualRun>> {
+        let abandoned: CancellationToken = CancellationToken::new();
+        let stop: CancellationToken = abandoned.child_token();
+        let run = Arc::new(ManualRun { abandoned, stop });
         let mut running = lock(&self.running);
         self.check_open()?;
         running.push(run.clone());
@@ -86,7 +77,7 @@ impl ManualRuns {
     /// Waits until abandoned runs have released their deliveries. It waits for at most one poll interval, because a
     /// handler that blocks its thread cannot be cancelled.
     pub(super) async fn abandoned_ended(&self, engine: &Engine) {
-        let is_abandoned = |run: &ManualRun| run.is_abandoned.load(Ordering::SeqCst);
+        let is_abandoned = |run: &ManualRun| run.abandoned.is_cancelled();
         let limit = engine.options.dispatcher.poll_interval;
         engine.timeout(limit, self.none_left(is_abandoned)).await;
     }

@@ -6,13 +6,8 @@
 //! handlers, waits for them to end, and closes the session. The bus's next manual run and its shutdown both wait for
 //! that; see `manual_runs`.
 
-use std::future::Future;
-use std::pin::Pin;
 use std::sync::Arc;
-use std::task::{Context, Poll};
 use std::time::Duration;
-
-use tokio::task::JoinHandle;
 
 use super::DispatchLoop;
 use crate::dispatch::assignment::Assignment;
@@ -67,6 +62,11 @@ pub(crate) async fn run_manually(
     until: Until,
 ) -> Result<usize> {
     shared.manual_runs.abandoned_ended(engine).await;
+    let run: Arc<ManualRun> = shared.manual_runs.begin()?;
+    let listed = Listed {
+        shared: shared.clone(),
+        run: run.clone(),
+    };
     // A manual run isolates poison messages only from its own deliveries. A handler may call `drain`, and must not end
     // up waiting for itself to finish.
     let dispatch_loop = DispatchLoop::new(
@@ -75,17 +75,21 @@ pub(crate) async fn run_manually(
         shared.clone(),
         &ProcessDispatchers::default(),
         Arc::new(Assignment::everything(engine)),
+        run.stop.clone(),
     );
-    let run = shared.manual_runs.begin(dispatch_loop.stop_now())?;
-    let listed = Listed {
-        shared: shared.clone(),
-        run: run.clone(),
-    };
     let work = task::spawn(with_marks(async move {
-        let listed = listed;
-        run_to_the_end(dispatch_loop, until, &listed.shared).await
+        let _listed = listed;
+        dispatch_loop.run_to_the_end(until).await
     }));
-    Attended { run, work }.await
+    // If the caller drops this future, the run cleans up in its own task. A run that has ended is no longer listed.
+    let _abandons = run.abandoned.clone().drop_guard();
+    match work.await {
+        Ok(answer) => answer,
+        Err(error) if error.is_panic() => std::panic::resume_unwind(error.into_panic()),
+        Err(_) => Err(Error::lifecycle(
+            "the tokio runtime shut down while the batch was running",
+        )),
+    }
 }
 
 /// Removes the run from the list when dropped.
@@ -100,87 +104,42 @@ impl Drop for Listed {
     }
 }
 
-/// The future that the caller awaits. Dropping it abandons the run, which then cleans up in its own task.
-struct Attended {
-    run: Arc<ManualRun>,
-    work: JoinHandle<Result<usize>>,
-}
-
-impl Future for Attended {
-    type Output = Result<usize>;
-
-    fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Self::Output> {
-        let Poll::Ready(ended) = Pin::new(&mut self.work).poll(context) else {
-            return Poll::Pending;
-        };
-        Poll::Ready(match ended {
-            Ok(answer) => answer,
-            Err(error) if error.is_panic() => std::panic::resume_unwind(error.into_panic()),
-            Err(_) => Err(Error::lifecycle(
-                "the tokio runtime shut down while the batch was running",
-            )),
-        })
-    }
-}
-
-impl Drop for Attended {
-    fn drop(&mut self) {
-        if !self.work.is_finished() {
-            self.run.abandon();
-        }
-    }
-}
-
-async fn run_to_the_end(
-    mut dispatch_loop: DispatchLoop,
-    until: Until,
-    shared: &Shared,
-) -> Result<usize> {
-    let mut ended = 0;
-    let mut batches = match until {
-        Until::OneRound => 1,
-        Until::NothingDue => MAX_ROUNDS,
-    };
-    for number in 0.. {
-        if number == batches {
-            break;
-        }
-        if number > 0
-            && let Err(stopped) = shared.manual_runs.check_open()
-        {
-            dispatch_loop.close().await;
-            return Err(stopped);
-        }
-        let in_round = async {
-            if number == COUNTING_ROUND {
-                let backlog = dispatch_loop.engine.store.admin().backlog().await?;
-                let unfinished: u64 = backlog.iter().map(|one| one.unfinished).sum();
-                let unfinished = usize::try_from(unfinished).unwrap_or(usize::MAX);
-                batches = batches.saturating_add(unfinished.saturating_mul(ROUNDS_PER_DELIVERY));
-            }
-            dispatch_loop.run_round().await
-        };
-        match in_round.await {
-            Ok(0) => {
-                dispatch_loop.close().await;
-                return Ok(ended);
-            }
-            Ok(count) => ended += count,
-            Err(error) => {
-                dispatch_loop.abandon_round().await;
-                dispatch_loop.close().await;
-                return Err(error);
-            }
-        }
-    }
-    dispatch_loop.close().await;
-    match until {
-        Until::OneRound => Ok(ended),
-        Until::NothingDue => Err(Error::DrainIncomplete { batches }),
-    }
-}
-
 impl DispatchLoop {
+    async fn run_to_the_end(mut self, until: Until) -> Result<usize> {
+        let ended: Result<usize> = self.run_rounds(until).await;
+        self.close().await;
+        ended
+    }
+
+    async fn run_rounds(&mut self, until: Until) -> Result<usize> {
+        let (mut ended, mut number, mut batches) = (0, 0, MAX_ROUNDS);
+        while number < batches {
+            if number > 0 {
+                self.shared.manual_runs.check_open()?;
+            }
+            let in_round = async {
+                if number == COUNTING_ROUND {
+                    let backlog = self.engine.store.admin().backlog().await?;
+                    let unfinished: u64 = backlog.iter().map(|one| one.unfinished).sum();
+                    let unfinished = usize::try_from(unfinished).unwrap_or(usize::MAX);
+                    batches =
+                        batches.saturating_add(unfinished.saturating_mul(ROUNDS_PER_DELIVERY));
+                }
+                self.run_round().await
+            };
+            match in_round.await {
+                Ok(count) if count == 0 || until == Until::OneRound => return Ok(ended + count),
+                Ok(count) => ended += count,
+                Err(error) => {
+                    self.abandon_round().await;
+                    return Err(error);
+                }
+            }
+            number += 1;
+        }
+        Err(Error::DrainIncomplete { batches })
+    }
+
     /// Claims until the store returns deliveries or none are due, and runs them to completion. Returns the number of
     /// attempts that finished.
     ///
