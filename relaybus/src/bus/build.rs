@@ -12,8 +12,8 @@ use crate::catalog::{check_routes, declare_wire_types};
 use crate::clock::SystemClock;
 use crate::dispatch::{ProcessDispatchers, Shared};
 use crate::engine::{
-    BusOptions, Engine, Given, Handlers, StoreAnswers, StoreTime, Surroundings, assemble,
-    is_left_out, unknown_names,
+    Engine, Given, Handlers, StoreAnswers, StoreTime, Surroundings, assemble, is_left_out,
+    unknown_names,
 };
 use crate::error::{Error, Result};
 use crate::event::EventIds;
@@ -79,7 +79,8 @@ impl<S: EventStore> RelayBusBuilder<S> {
         faults.extend(listed.into_iter().flatten().map(Error::configuration));
         faults.extend(self.retry.validate("retry of the bus").err());
         faults.extend(unknown_names(&options.left_out));
-        take_rejected(&mut self.given, &mut faults);
+        let rejected = self.given.extract_if(.., |handler| handler.is_err());
+        faults.extend(rejected.filter_map(Result::err));
         faults
     }
 
@@ -102,18 +103,18 @@ impl<S: EventStore> RelayBusBuilder<S> {
             durable_subscriptions: self.options.durable_subscriptions != Some(false),
             scheduling: self.store.parts().backend.capabilities().scheduling,
         };
-        let given = selected(std::mem::take(&mut self.given), &self.options);
+        let mut given: Vec<Given> = self.given.drain(..).flatten().collect();
+        given.retain(|handler| !is_left_out(&self.options.left_out, &handler.id));
         assemble(given, &self.routes, &around)
     }
 
     fn bus_of(self, handlers: Handlers, transports: Transports, owned: Owned) -> RelayBus<S> {
         let store = Arc::new(self.store);
+        let mut shared: Shared = Shared::default();
         // A custom clock means a test, which may simulate several processes inside one.
-        let process_dispatchers = if self.clock.is_some() {
-            ProcessDispatchers::default()
-        } else {
-            ProcessDispatchers::of_this_process()
-        };
+        if self.clock.is_none() {
+            shared.process_dispatchers = ProcessDispatchers::of_this_process();
+        }
         let dispatchers = Watchers::default();
         let engine = Arc::new(Engine {
             store: AnyStore::new(store.clone()),
@@ -158,7 +159,7 @@ impl<S: EventStore> RelayBusBuilder<S> {
             self.declarations,
             self.provided,
             with_bus(store.clone()),
-            Shared::of(process_dispatchers),
+            shared,
             owned,
         );
         #[cfg(feature = "cron")]
@@ -169,25 +170,6 @@ impl<S: EventStore> RelayBusBuilder<S> {
             store,
         }
     }
-}
-
-/// Moves the errors among `given` to `faults`.
-fn take_rejected(given: &mut Vec<Result<Given>>, faults: &mut Vec<Error>) {
-    for handler in std::mem::take(given) {
-        match handler {
-            Ok(handler) => given.push(Ok(handler)),
-            Err(error) => faults.push(error),
-        }
-    }
-}
-
-/// The handlers that the options do not leave out.
-fn selected(given: Vec<Result<Given>>, options: &BusOptions) -> Vec<Given> {
-    given
-        .into_iter()
-        .flatten()
-        .filter(|handler| !is_left_out(&options.left_out, &handler.id))
-        .collect()
 }
 
 /// What gives handlers the bus, by its store's type and without it.

@@ -8,7 +8,7 @@ use super::rate_limits::KnownLimits;
 use super::session_list::SessionList;
 use crate::attempt::Uncharged;
 
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct Shared {
     /// The dispatchers of this process.
     pub(crate) process_dispatchers: ProcessDispatchers,
@@ -24,18 +24,4 @@ pub(crate) struct Shared {
     pub(crate) overdue: Overdue,
     /// The running `run_once` and `drain` calls.
     pub(crate) manual_runs: ManualRuns,
-}
-
-impl Shared {
-    pub(crate) fn of(process_dispatchers: ProcessDispatchers) -> Self {
-        Self {
-            process_dispatchers,
-            bus_sessions: BusSessions::default(),
-            election: tokio::sync::Mutex::default(),
-            uncharged: Uncharged::default(),
-            rate_limits: KnownLimits::default(),
-            overdue: Overdue::default(),
-            manual_runs: ManualRuns::default(),
-        }
-    }
 }
