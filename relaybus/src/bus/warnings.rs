@@ -3,12 +3,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::engine::Engine;
-use crate::error::Result;
 use crate::escaped::Escaped;
 use crate::event::{EventType, TakenType};
 use crate::handler_id::HandlerId;
+use crate::store::Capabilities;
 use crate::store::operate::Counting;
-use crate::store::{Capabilities, HandlerBacklog};
 
 pub(super) fn log_start(engine: &Engine) {
     let specs = &engine.handlers.by_id;
@@ -130,24 +129,22 @@ pub(super) fn warn_about_connections(engine: &Engine, capabilities: Capabilities
 pub(super) async fn warn_about_unknown_handlers(engine: &Engine) {
     let known = engine.subscribers.known();
     let is_subscribed = |id: &HandlerId| known.subscriptions.iter().any(|one| one.handler == *id);
-    // A role that only publishes cannot count deliveries.
-    let backlogs = bounded_backlog(engine).await.unwrap_or_default();
-    let subscribed = known.subscriptions.iter().map(|one| &one.handler);
-    let stored: BTreeSet<&HandlerId> = backlogs
-        .iter()
-        .map(|one| &one.handler)
-        .chain(subscribed)
+    // Counting is bounded, so that a large backlog does not delay the start. A role that only publishes cannot count.
+    let queues = engine.store.admin().queues(Counting::Bounded, engine.now());
+    let backlogs: BTreeMap<HandlerId, u64> = (queues.await.into_iter().flatten())
+        .map(|queue| (queue.handler, (queue.waiting + queue.later).number()))
+        .filter(|(_, unfinished)| *unfinished > 0)
         .collect();
-    stored
-        .into_iter()
-        .for_each(|id| warn_about_former_route(engine, id));
-    for backlog in backlogs {
-        if !engine.handlers.by_id.contains_key(&backlog.handler) && !is_subscribed(&backlog.handler)
-        {
+    let subscribed = known.subscriptions.iter().map(|one| &one.handler);
+    for id in BTreeSet::from_iter(backlogs.keys().chain(subscribed)) {
+        warn_about_former_route(engine, id);
+    }
+    for (handler, unfinished) in backlogs {
+        if !engine.handlers.by_id.contains_key(&handler) && !is_subscribed(&handler) {
             tracing::warn!(
-                handler = %Escaped(&backlog.handler),
-                deliveries = backlog.unfinished,
-                perhaps_now = earlier_id_of(&backlog.handler, engine.handlers.by_id.keys()).map(HandlerId::as_str),
+                handler = %Escaped(&handler),
+                deliveries = unfinished,
+                perhaps_now = earlier_id_of(&handler, engine.handlers.by_id.keys()).map(HandlerId::as_str),
                 "the store has deliveries for a handler that is not registered in this process: they stay pending until a process with that handler runs"
             );
         }
@@ -186,19 +183,6 @@ fn warn_about_former_route(engine: &Engine, old: &HandlerId) {
             );
         }
     }
-}
-
-/// Returns the handlers that have pending deliveries. Counting is bounded, so that a large backlog does not delay the
-/// start.
-async fn bounded_backlog(engine: &Engine) -> Result<Vec<HandlerBacklog>> {
-    let admin = engine.store.admin();
-    let mut queues = admin.queues(Counting::Bounded, engine.now()).await?;
-    queues.sort_unstable_by(|one, other| one.handler.cmp(&other.handler));
-    let backlog = queues.into_iter().map(|queue| HandlerBacklog {
-        unfinished: (queue.waiting + queue.later).number(),
-        handler: queue.handler,
-    });
-    Ok(backlog.filter(|backlog| backlog.unfinished > 0).collect())
 }
 
 /// The handler that may have had this id before: one with the same last part, as after a move
