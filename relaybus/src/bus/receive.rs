@@ -37,11 +37,7 @@ impl Receive for Engine {
             let duration = self.clock.monotonic().saturating_sub(began);
             for (place, received) in reported.iter().enumerate() {
                 let outcome = match &answers {
-                    Ok(answers) => answers
-                        .get(place)
-                        .map_or(Ok(ReceiveOutcome::Ignored), |answer| {
-                            answer.as_ref().copied()
-                        }),
+                    Ok(answers) => answers[place].as_ref().copied(),
                     Err(error) => Err(error),
                 };
                 let report = ReceiveFinished {
@@ -101,31 +97,29 @@ impl Engine {
         let dropped = self.dropped_types(&types).await?;
         let now = self.now();
         let mut events = Vec::with_capacity(batch.len());
-        // None where the store has the answer.
-        let known: Vec<Option<Result<ReceiveOutcome>>> = batch
-            .into_iter()
-            .map(
-                |received| match self.accept(received.event, now, &dropped) {
-                    Ok(Some(event)) => {
-                        events.push(event);
-                        None
-                    }
-                    Ok(None) => Some(Ok(ReceiveOutcome::Ignored)),
-                    Err(error) => Some(Err(error)),
-                },
-            )
-            .collect();
+        // `Accepted` holds the place of the store's answer.
+        let mut answers: Answers = Vec::with_capacity(batch.len());
+        for received in batch {
+            answers.push(match self.accept(received.event, now, &dropped) {
+                Ok(Some(event)) => {
+                    events.push(event);
+                    Ok(ReceiveOutcome::Accepted)
+                }
+                Ok(None) => Ok(ReceiveOutcome::Ignored),
+                Err(error) => Err(error),
+            });
+        }
         // A sealer's failure is not the message's fault, so it fails the whole batch and the broker delivers it again.
         for event in &mut events {
             self.seal_received(&mut event.envelope)?;
         }
         let mut stored = self.append_received(events, now).await?.into_iter();
-        let answered = known
-            .into_iter()
-            .map(|answer| answer.or_else(|| stored.next()));
-        Ok(answered
-            .map(|answer| answer.unwrap_or(Ok(ReceiveOutcome::Duplicate)))
-            .collect())
+        for answer in &mut answers {
+            if let Ok(ReceiveOutcome::Accepted) = answer {
+                *answer = stored.next().unwrap_or(Ok(ReceiveOutcome::Duplicate));
+            }
+        }
+        Ok(answers)
     }
 
     /// The types among `received` that this bus is configured to drop.
