@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tower::util::BoxCloneSyncService;
-use tower::{Layer, Service};
+use tower::{Layer, Service, ServiceExt};
 
 use super::closure::Handler;
 use crate::catalog::{
@@ -217,7 +217,11 @@ impl<S: EventStore> RelayBusBuilder<S> {
             + 'static,
         <L::Service as Service<HandlerCall>>::Future: Send + 'static,
     {
-        self.middleware = Some(Middleware::around(self.middleware.take(), layer));
+        let Middleware(inner) = self.middleware.unwrap_or_else(Middleware::innermost);
+        let service = layer
+            .layer(inner)
+            .map_err(|error| Error::of_handler(error.into()));
+        self.middleware = Some(Middleware(BoxCloneSyncService::new(service)));
         self
     }
 }

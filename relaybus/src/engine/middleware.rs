@@ -7,11 +7,10 @@ use std::any::Any;
 use std::fmt;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::{Arc, Mutex};
-use std::task::{Context, Poll};
 
 use futures_util::future::BoxFuture;
 use tower::util::BoxCloneSyncService;
-use tower::{Layer, Service, ServiceExt};
+use tower::{Service, ServiceExt, service_fn};
 
 use super::handlers::{HandlerSpec, Kind};
 use crate::context::HandlerContext;
@@ -29,11 +28,11 @@ pub struct HandlerCall {
     /// The context of the delivery.
     pub context: HandlerContext,
     /// The other events of a batch.
-    others: Vec<Arc<Envelope<RawPayload>>>,
-    spec: Arc<HandlerSpec>,
-    states: Arc<States>,
-    transaction: TransactionSlot,
-    is_undecodable: Arc<AtomicBool>,
+    pub(crate) others: Vec<Arc<Envelope<RawPayload>>>,
+    pub(crate) spec: Arc<HandlerSpec>,
+    pub(crate) states: Arc<States>,
+    pub(crate) transaction: TransactionSlot,
+    pub(crate) is_undecodable: Arc<AtomicBool>,
 }
 
 /// The transaction travels with the call and comes back for the commit. It is taken while the handler runs. The flag is
@@ -54,26 +53,6 @@ impl Drop for Lent<'_> {
 }
 
 impl HandlerCall {
-    pub(crate) fn new(
-        event: Arc<Envelope<RawPayload>>,
-        others: Vec<Arc<Envelope<RawPayload>>>,
-        context: HandlerContext,
-        spec: Arc<HandlerSpec>,
-        states: Arc<States>,
-        transaction: TransactionSlot,
-        is_undecodable: Arc<AtomicBool>,
-    ) -> Self {
-        Self {
-            event,
-            context,
-            others,
-            spec,
-            states,
-            transaction,
-            is_undecodable,
-        }
-    }
-
     /// Returns all events of the call. There is more than one only for a handler that takes a batch.
     pub fn events(&self) -> impl Iterator<Item = &Envelope<RawPayload>> {
         std::iter::once(&self.event)
@@ -129,48 +108,13 @@ pub(crate) fn call<'p>(
     made.unwrap_or_else(|error| Box::pin(std::future::ready(Err(error))))
 }
 
-/// The innermost service: it calls the handler.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct HandlerService;
-
-impl Service<HandlerCall> for HandlerService {
-    type Response = ();
-    type Error = Error;
-    type Future = BoxFuture<'static, Result<()>>;
-
-    fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<Result<()>> {
-        Poll::Ready(Ok(()))
-    }
-
-    fn call(&mut self, call: HandlerCall) -> Self::Future {
-        Box::pin(call.run())
-    }
-}
-
-/// The layers of a bus around [`HandlerService`].
-#[derive(Clone)]
-pub(crate) struct Middleware(BoxCloneSyncService<HandlerCall, (), Error>);
+/// The layers of a bus around the handler.
+pub(crate) struct Middleware(pub(crate) BoxCloneSyncService<HandlerCall, (), Error>);
 
 impl Middleware {
-    /// `layer` around `inner`, or around the handler itself.
-    pub(crate) fn around<L>(inner: Option<Self>, layer: L) -> Self
-    where
-        L: Layer<BoxCloneSyncService<HandlerCall, (), Error>>,
-        L::Service: Service<HandlerCall, Response = (), Error: Into<crate::BoxError>>
-            + Clone
-            + Send
-            + Sync
-            + 'static,
-        <L::Service as Service<HandlerCall>>::Future: Send + 'static,
-    {
-        let inner = inner.map_or_else(
-            || BoxCloneSyncService::new(HandlerService),
-            |middleware| middleware.0,
-        );
-        let service = layer
-            .layer(inner)
-            .map_err(|error| Error::of_handler(error.into()));
-        Self(BoxCloneSyncService::new(service))
+    /// The innermost service, which calls the handler.
+    pub(crate) fn innermost() -> Self {
+        Self(BoxCloneSyncService::new(service_fn(HandlerCall::run)))
     }
 
     pub(crate) fn call(&self, call: HandlerCall) -> BoxFuture<'static, Result<()>> {
@@ -189,11 +133,5 @@ pub(crate) struct ReadyLayers(BoxCloneSyncService<HandlerCall, (), Error>);
 impl ReadyLayers {
     pub(crate) fn call(mut self, call: HandlerCall) -> BoxFuture<'static, Result<()>> {
         Box::pin(async move { self.0.call(call).await })
-    }
-}
-
-impl fmt::Debug for Middleware {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("Middleware")
     }
 }
