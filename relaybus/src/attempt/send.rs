@@ -32,12 +32,7 @@ pub(super) async fn send(
     deliveries: &[Claimed],
     progress: &mut Progress,
 ) -> Ending<Error> {
-    let Runner {
-        engine,
-        spec,
-        cancel,
-        ..
-    } = *runner;
+    let engine = runner.engine;
     progress.sent_at = engine
         .observers
         .want(Interest::SEND)
@@ -48,18 +43,9 @@ pub(super) async fn send(
     let events: SmallVec<Cow<'_, Envelope>, 1> = events.collect();
     let events: SmallVec<&Envelope, 1> = events.iter().map(Cow::as_ref).collect();
     let request = SendRequest::new(&route.destination, &events, &progress.sent);
-    let (clock, span) = (
-        engine.clock.as_ref(),
-        progress.spans.first().map(Box::as_ref),
-    );
-    let answer = guarded(
-        route.transport.publish(request),
-        spec.timeout,
-        clock,
-        &cancel.token,
-        span,
-    );
-    Ending::of(answer.await, cancel)
+    let span = progress.spans.first().map(Box::as_ref);
+    let answer = guarded(runner, route.transport.publish(request), span);
+    Ending::of(answer.await, runner.cancel)
 }
 
 /// Returns the event as it will be sent, with the trace context of a new span that is added to `spans`.
