@@ -49,24 +49,13 @@ const MAX_TRACKED: usize = 10_000;
 /// finished them.
 const KEPT: Duration = Duration::from_secs(3_600);
 
-#[derive(Clone, Copy, Debug, Default)]
+#[derive(Debug, Default)]
 struct Count {
     /// Failures of all kinds, which determine the next delay.
     failures: u32,
     conflicts: u32,
     breaks: u32,
     last: Duration,
-}
-
-impl Count {
-    /// Whether the latest failure, which is already included in the counts, is a free attempt.
-    fn is_free(&self, fault: StoreFault) -> bool {
-        match fault {
-            StoreFault::Conflict => self.conflicts <= FREE_CONFLICTS,
-            StoreFault::Broken | StoreFault::Aborted => self.breaks <= FREE_BREAKS,
-            StoreFault::Unavailable => true,
-        }
-    }
 }
 
 /// Counts consecutive database failures per delivery.
@@ -77,33 +66,29 @@ impl Uncharged {
     /// Records a failure at the monotonic time `now`. Returns the delay before a free retry, or `None` if the attempt
     /// counts toward the limit.
     pub(crate) fn wait(&self, lease: &Lease, fault: StoreFault, now: Duration) -> Option<Duration> {
-        let Some(count) = self.count(lease.delivery_id(), fault, now) else {
-            return (fault == StoreFault::Unavailable).then_some(MAX_WAIT);
-        };
-        let wait = FIRST_WAIT
-            .saturating_mul(2_u32.saturating_pow(count.failures - 1))
-            .min(MAX_WAIT);
-        count.is_free(fault).then_some(wait)
-    }
-
-    /// Increments and returns the delivery's counts, or returns `None` if the table is full.
-    fn count(&self, id: DeliveryId, fault: StoreFault, now: Duration) -> Option<Count> {
-        let mut counts = lock(&self.0);
+        let (id, mut counts) = (lease.delivery_id(), lock(&self.0));
         if counts.len() >= MAX_TRACKED && !counts.contains_key(&id) {
             counts.retain(|_, count| now.saturating_sub(count.last) < KEPT);
             if counts.len() >= MAX_TRACKED {
-                return None;
+                return (fault == StoreFault::Unavailable).then_some(MAX_WAIT);
             }
         }
-        let count = counts.entry(id).or_default();
+        let count: &mut Count = counts.entry(id).or_default();
         count.last = now;
         count.failures = count.failures.saturating_add(1);
-        match fault {
-            StoreFault::Conflict => count.conflicts += 1,
-            StoreFault::Broken | StoreFault::Aborted => count.breaks += 1,
-            StoreFault::Unavailable => {}
-        }
-        Some(*count)
+        let is_free: bool = match fault {
+            StoreFault::Conflict => {
+                count.conflicts += 1;
+                count.conflicts <= FREE_CONFLICTS
+            }
+            StoreFault::Broken | StoreFault::Aborted => {
+                count.breaks += 1;
+                count.breaks <= FREE_BREAKS
+            }
+            StoreFault::Unavailable => true,
+        };
+        let wait = FIRST_WAIT.saturating_mul(2_u32.saturating_pow(count.failures - 1));
+        is_free.then_some(wait.min(MAX_WAIT))
     }
 
     /// Resets the counts of a delivery that has succeeded or has been dead-lettered.
