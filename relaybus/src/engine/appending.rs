@@ -6,8 +6,7 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use super::subscribers::{Known, Origin};
-use super::{Engine, TimerBody};
+use super::{Engine, Known, Origin, TimerBody};
 use crate::error::{Error, Result};
 use crate::event::EventType;
 use crate::store::subscriptions::Versioned;

@@ -1,25 +1,18 @@
 //! The bus's cached copy of the durable subscriptions, combined with its own handlers.
 
-use std::collections::HashMap;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, PoisonError, RwLock};
 
 use tokio::sync::watch;
 
 use super::handlers::Handlers;
+use super::takers::{Origin, Takers};
 use crate::error::{Error, Result};
 use crate::escaped::Escaped;
 use crate::event::EventType;
 use crate::handler_id::HandlerId;
 use crate::store::subscriptions::{Subscription, Versioned};
 use crate::store::{AnyStore, Watchers};
-
-/// Where an event comes from. Routes get published events only, so that no event returns to its broker.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Origin {
-    Published,
-    Received,
-}
 
 /// The cache. It starts empty, with the version 0.
 #[derive(Debug, Default)]
@@ -41,9 +34,8 @@ pub(crate) struct Known {
     pub(crate) is_read: bool,
     pub(crate) version: i64,
     pub(crate) subscriptions: Vec<Subscription>,
-    /// The bus's own and the subscribed handlers, for the types that have subscriptions.
-    published: HashMap<EventType, Arc<[HandlerId]>>,
-    received: HashMap<EventType, Arc<[HandlerId]>>,
+    /// The bus's own and the subscribed handlers.
+    takers: Takers,
 }
 
 impl Subscribers {
@@ -134,12 +126,15 @@ impl Subscribers {
         (version, subscriptions): Versioned,
         own: &Handlers,
     ) -> Arc<Known> {
+        let registered = own.by_id.values().flat_map(|spec| spec.taken_names());
+        let subscribed = subscriptions
+            .iter()
+            .map(|one| (&one.event_type, &one.handler));
         let known = Arc::new(Known {
             reload,
             is_read: true,
             version,
-            published: combine(own, &subscriptions, Origin::Published),
-            received: combine(own, &subscriptions, Origin::Received),
+            takers: Takers::new(registered.chain(subscribed)),
             subscriptions,
         });
         *self.known.write().unwrap_or_else(PoisonError::into_inner) = known.clone();
@@ -155,11 +150,10 @@ impl Known {
         event_type: &EventType,
         origin: Origin,
     ) -> Arc<[HandlerId]> {
-        let combined = match origin {
-            Origin::Published => self.published.get(event_type),
-            Origin::Received => self.received.get(event_type),
-        };
-        combined.map_or_else(|| own_handlers(own, event_type, origin), Arc::clone)
+        match self.is_read {
+            true => self.takers.of(event_type, origin),
+            false => own.takers.of(event_type, origin),
+        }
     }
 
     /// The handlers that are subscribed to one of these names. Routes are left out, because a route would send a newer type that
@@ -198,33 +192,4 @@ fn question(subscription: &Subscription) -> Option<String> {
         "`{handler}` is new and runs nothing yet, because events of type `{event_type}` have had no handler since {}: run `relaybus backfill {handler}` to deliver its past events or `relaybus backfill {handler} --none` to skip them{in_code}",
         left.oldest_at
     ))
-}
-
-fn own_handlers(own: &Handlers, event_type: &EventType, origin: Origin) -> Arc<[HandlerId]> {
-    match origin {
-        Origin::Published => own.of(event_type),
-        Origin::Received => own.local_of(event_type),
-    }
-}
-
-fn combine(
-    own: &Handlers,
-    subscriptions: &[Subscription],
-    origin: Origin,
-) -> HashMap<EventType, Arc<[HandlerId]>> {
-    let mut combined: HashMap<EventType, Vec<HandlerId>> = HashMap::new();
-    for subscription in subscriptions {
-        if origin == Origin::Published || !subscription.handler.is_route() {
-            combined
-                .entry(subscription.event_type.clone())
-                .or_insert_with_key(|event_type| own_handlers(own, event_type, origin).to_vec())
-                .push(subscription.handler.clone());
-        }
-    }
-    let lists = combined.into_iter().map(|(event_type, mut handlers)| {
-        handlers.sort_unstable();
-        handlers.dedup();
-        (event_type, handlers.into())
-    });
-    lists.collect()
 }
