@@ -17,7 +17,6 @@ use smallvec::SmallVec;
 
 use super::Engine;
 use crate::event::EventType;
-use crate::observe::{Interest, PublishFinished};
 use crate::panics::lock;
 use crate::store::{IsolationLevel, StoreTransaction, TypeRef};
 
@@ -40,21 +39,6 @@ pub(crate) struct Announcement {
     pub(crate) event_types: Vec<EventType>,
     /// How long the store took; none when no observer wants to know.
     pub(crate) duration: Option<Duration>,
-}
-
-impl Announcement {
-    fn make(&self) {
-        if let Some(duration) = self.duration {
-            let report = PublishFinished {
-                event_types: &self.event_types,
-                duration,
-                error: None,
-            };
-            self.engine.observers.call(Interest::PUBLISH, |observer| {
-                observer.publish_finished(&report)
-            });
-        }
-    }
 }
 
 impl Isolated {
@@ -100,7 +84,10 @@ impl Isolated {
     /// Makes the announcements, after the commit.
     pub(crate) fn committed(&self) {
         let held = std::mem::take(&mut *lock(&self.held));
-        held.iter().for_each(Announcement::make);
+        for one in held {
+            one.engine
+                .report_publish(&one.event_types, one.duration, None);
+        }
     }
 }
 

@@ -67,11 +67,11 @@ use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 
 use crate::clock::{Clock, Timestamp};
-use crate::error::Result;
+use crate::error::{Error, Result};
 use crate::escaped::Escaped;
 use crate::event::{EventId, EventIds, EventType};
 use crate::handler_id::HandlerId;
-use crate::observe::{Observers, Stage};
+use crate::observe::{Interest, Observers, PublishFinished, Stage};
 use crate::panics::lock;
 use crate::retry::RetryPolicy;
 use crate::seal::Sealer;
@@ -215,6 +215,23 @@ impl Engine {
         if let Err(error) = result {
             self.observers.failure(stage, &error);
         }
+    }
+
+    /// Reports the end of a publish. Its `duration` is `None` if no observer wants to know.
+    pub(crate) fn report_publish(
+        &self,
+        event_types: &[EventType],
+        duration: Option<Duration>,
+        error: Option<&Error>,
+    ) {
+        let Some(duration) = duration else { return };
+        let report = PublishFinished {
+            event_types,
+            duration,
+            error,
+        };
+        self.observers
+            .call(Interest::PUBLISH, |one| one.publish_finished(&report));
     }
 
     /// Called after a commit through this bus. Wakes the dispatcher, unless the store does so itself.

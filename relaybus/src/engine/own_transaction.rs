@@ -5,7 +5,7 @@ use std::time::Duration;
 use super::{Appending, Engine, TimerBody};
 use crate::error::{Error, Result};
 use crate::event::EventType;
-use crate::observe::{Interest, PublishFinished};
+use crate::observe::Interest;
 use crate::store::{AnyTransaction, AppendBatch, EventStore};
 
 impl Engine {
@@ -53,14 +53,7 @@ impl Engine {
                 .map(|event| event.envelope.event_type.clone())
                 .collect();
             let duration: Duration = self.clock.monotonic().saturating_sub(began);
-            let report = PublishFinished {
-                event_types: &event_types,
-                duration,
-                error: None,
-            };
-            self.observers.call(Interest::PUBLISH, |observer| {
-                observer.publish_finished(&report)
-            });
+            self.report_publish(&event_types, Some(duration), None);
         }
     }
 }

@@ -20,7 +20,7 @@ use crate::engine::{Announcement, Engine};
 use crate::envelope::Envelope;
 use crate::error::{Error, Result};
 use crate::event::{EventId, EventType, OrderingKey};
-use crate::observe::{Interest, PublishFinished};
+use crate::observe::Interest;
 use crate::store::timers::TimerFound;
 use crate::store::{AppendOutcome, EventStore, HandleOf};
 use crate::trace;
@@ -421,18 +421,7 @@ async fn write<S: EventStore, H: HandleOf<S::Family> + ?Sized>(
                 duration,
             });
         }
-        _ => {
-            if let Some(duration) = duration {
-                let report = PublishFinished {
-                    event_types: &event_types,
-                    duration,
-                    error: result.as_ref().err(),
-                };
-                engine.observers.call(Interest::PUBLISH, |observer| {
-                    observer.publish_finished(&report)
-                });
-            }
-        }
+        _ => engine.report_publish(&event_types, duration, result.as_ref().err()),
     }
     result
 }
