@@ -6,7 +6,6 @@ use std::time::Duration;
 use super::draft::{Content, Draft};
 use crate::cause;
 use crate::clock::Timestamp;
-use crate::duration::IntoDuration;
 use crate::engine::Engine;
 use crate::envelope::{Envelope, MAX_RELATED_ID_BYTES};
 use crate::error::{Error, Result};
@@ -21,7 +20,7 @@ use crate::trace::{TRACEPARENT, TRACESTATE};
 #[derive(Debug, Default)]
 pub(crate) struct PublishSettings {
     pub(super) key: Option<Option<OrderingKey>>,
-    delay: Option<Duration>,
+    pub(super) delay: Option<Duration>,
     pub(super) at: Option<Timestamp>,
     pub(super) timer: Option<String>,
     pub(super) max_wait: Option<Duration>,
@@ -37,25 +36,15 @@ pub(crate) struct PublishSettings {
 }
 
 impl PublishSettings {
-    pub(super) fn key(&mut self, key: String) {
-        match OrderingKey::new(key) {
-            Ok(key) => self.key = Some(Some(key)),
-            Err(error) => self.fail(error),
-        }
+    /// Returns a setting's value if it is valid, and otherwise records its error.
+    pub(super) fn valid<T>(&mut self, value: Result<T>) -> Option<T> {
+        value.map_err(|error| self.fault.get_or_insert(error)).ok()
     }
 
-    pub(super) fn delay(&mut self, delay: impl IntoDuration) {
-        match delay.into_duration() {
-            Ok(delay) => self.delay = Some(delay),
-            Err(error) => self.fail(error),
-        }
-    }
-
-    pub(super) fn max_wait(&mut self, max_wait: impl IntoDuration) {
-        match max_wait.into_duration() {
-            Ok(max_wait) => self.max_wait = Some(max_wait),
-            Err(error) => self.fail(error),
-        }
+    /// Like [`Self::valid`], for a correlation id or a causation id.
+    pub(super) fn related_id(&mut self, what: &str, id: String) -> Option<Arc<str>> {
+        self.valid(check_name(what, &id, MAX_RELATED_ID_BYTES))?;
+        Some(id.into())
     }
 
     /// Returns the first invalid setting, or else the first pair of settings that contradict each other.
@@ -81,33 +70,6 @@ impl PublishSettings {
             }
             _ => return Ok(()),
         }))
-    }
-
-    pub(super) fn id(&mut self, id: String) {
-        match EventId::new(id) {
-            Ok(id) => self.id = Some(id),
-            Err(error) => self.fail(error),
-        }
-    }
-
-    pub(super) fn correlation_id(&mut self, id: String) {
-        self.text(&id, "a correlation id");
-        self.correlation_id = Some(id.into());
-    }
-
-    pub(super) fn causation_id(&mut self, id: String) {
-        self.text(&id, "a causation id");
-        self.causation_id = Some(id.into());
-    }
-
-    fn text(&mut self, text: &str, what: &str) {
-        if let Err(error) = check_name(what, text, MAX_RELATED_ID_BYTES) {
-            self.fail(error);
-        }
-    }
-
-    fn fail(&mut self, error: Error) {
-        self.fault.get_or_insert(error);
     }
 }
 

@@ -181,7 +181,7 @@ impl<'a, S: EventStore> Publish<'a, S> {
     /// `<id>@<hash of the source>`, which the receipt reports.
     #[doc(alias("idempotency key", "deduplicate"))]
     pub fn id(mut self, id: impl Into<String>) -> Self {
-        self.settings.id(id.into());
+        self.settings.id = self.settings.valid(EventId::new(id.into()));
         self
     }
 
@@ -219,7 +219,7 @@ impl<'a, S: EventStore> Publish<'a, S> {
     /// Such a call leaves no timer, and its `replaced_timer()` is true. It locks the timer and then the ordering key.
     #[doc(alias = "throttle")]
     pub fn max_wait(mut self, max_wait: impl IntoDuration) -> Self {
-        self.settings.max_wait(max_wait);
+        self.settings.max_wait = self.settings.valid(max_wait.into_duration());
         self
     }
 
@@ -263,7 +263,7 @@ macro_rules! publish_settings {
         impl<S: EventStore> $publish<'_, S> {
             /// Sets the ordering key, overriding the event's own key.
             pub fn key(mut self, key: impl Into<String>) -> Self {
-                self.settings.key(key.into());
+                self.settings.key = self.settings.valid(OrderingKey::new(key.into())).map(Some);
                 self
             }
 
@@ -279,7 +279,7 @@ macro_rules! publish_settings {
             /// [`Self::in_order`] if the key's later events must wait for it from the start.
             #[doc(alias = "schedule")]
             pub fn delay(mut self, delay: impl IntoDuration) -> Self {
-                self.settings.delay(delay);
+                self.settings.delay = self.settings.valid(delay.into_duration());
                 self
             }
 
@@ -308,14 +308,15 @@ macro_rules! publish_settings {
             /// defaults to the correlation id of the event being handled. Elsewhere, it defaults to the new event's own
             /// id.
             pub fn correlation_id(mut self, id: impl Into<String>) -> Self {
-                self.settings.correlation_id(id.into());
+                self.settings.correlation_id =
+                    self.settings.related_id("a correlation id", id.into());
                 self
             }
 
             /// Sets the id of the event or command that caused this event. Inside a handler, it defaults to the id of
             /// the event being handled.
             pub fn causation_id(mut self, id: impl Into<String>) -> Self {
-                self.settings.causation_id(id.into());
+                self.settings.causation_id = self.settings.related_id("a causation id", id.into());
                 self
             }
 
