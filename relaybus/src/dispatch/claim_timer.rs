@@ -61,7 +61,7 @@ pub(crate) enum Left {
 }
 
 /// The state of the rules. Times are monotonic.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct ClaimTimer {
     batch: usize,
     poll_interval: Duration,
@@ -88,15 +88,8 @@ impl ClaimTimer {
         Self {
             batch,
             poll_interval,
-            last_claim: None,
-            more: false,
-            woken: false,
-            wakes: [Duration::ZERO; 2],
             merge: MAX_MERGE_WINDOW,
-            refillable: false,
-            held_until: Duration::ZERO,
-            wakes_at: None,
-            has_work_ahead: false,
+            ..Self::default()
         }
     }
 

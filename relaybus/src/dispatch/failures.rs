@@ -92,20 +92,9 @@ impl Failures {
     /// unwritten completion in its run, whereas those in doubt were first sent when no completion was pending.
     pub(super) fn next(&mut self) -> Vec<Settlement> {
         self.pending.sort_by_key(|failure| !failure.repeated);
-        let in_doubt = self
-            .pending
-            .iter()
-            .take_while(|failure| failure.repeated)
-            .count();
-        let count = if in_doubt > 0 {
-            in_doubt
-        } else {
-            self.pending.len()
-        };
-        self.pending[..count]
-            .iter()
-            .map(|failure| failure.settlement.clone())
-            .collect()
+        let in_doubt: bool = self.are_in_doubt();
+        let next = self.pending.iter().filter(|one| one.repeated == in_doubt);
+        next.map(|failure| failure.settlement.clone()).collect()
     }
 
     /// The first `count` were answered.

@@ -182,7 +182,7 @@ pub(super) struct Freed {
 }
 
 /// The runs that a dispatcher has in flight.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(super) struct InFlight {
     runs: Vec<Option<ActiveRun>>,
     vacant: Vec<usize>,
@@ -224,16 +224,9 @@ impl InFlight {
             .map(|(i, count)| (count.spec.id.clone(), i))
             .collect();
         Self {
-            runs: Vec::new(),
-            vacant: Vec::new(),
-            active: 0,
-            occupied: 0,
-            light: 0,
             handlers: counts,
             index,
-            orphans: 0,
-            bytes: 0,
-            crowded: false,
+            ..Self::default()
         }
     }
 
