@@ -35,7 +35,7 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use super::process_dispatchers::{Activity, Member};
+use super::process_dispatchers::Member;
 use crate::handler_id::HandlerId;
 use crate::store::Claimed;
 use crate::store::queues::QueueId;
@@ -144,8 +144,8 @@ impl PoisonIsolation {
     }
 
     /// Informs the other dispatchers of the process whether this one is running anything.
-    pub(super) fn tell(&mut self, activity: Activity) {
-        self.member.set(activity);
+    pub(super) fn set_busy(&mut self, is_busy: bool) {
+        self.member.set_busy(is_busy);
     }
 
     /// Lets the process's other dispatchers resume once the maximum pause has passed, even if this dispatcher's store

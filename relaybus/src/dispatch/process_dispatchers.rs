@@ -55,14 +55,16 @@ impl ProcessDispatchers {
         let number = members.last;
         members.wakes.push((number, wake));
         Member {
-            process_dispatchers: self.clone(),
+            shared: self.0.clone(),
             number,
-            activity: Activity::Idle,
+            is_busy: false,
         }
     }
+}
 
+impl Shared {
     fn wake(&self, who: impl Fn(u64) -> bool) {
-        lock(&self.0.members)
+        lock(&self.members)
             .wakes
             .iter()
             .filter(|(number, _)| who(*number))
@@ -70,47 +72,39 @@ impl ProcessDispatchers {
     }
 }
 
-/// Whether a dispatcher runs something.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Activity {
-    Idle,
-    Busy,
-}
-
 /// One dispatcher's membership in the process-wide group.
 #[derive(Debug)]
 pub(super) struct Member {
-    process_dispatchers: ProcessDispatchers,
+    shared: Arc<Shared>,
     number: u64,
-    activity: Activity,
+    is_busy: bool,
 }
 
 impl Member {
     /// Records whether this dispatcher is running deliveries.
-    pub(super) fn set(&mut self, activity: Activity) {
-        if activity == std::mem::replace(&mut self.activity, activity) {
+    pub(super) fn set_busy(&mut self, is_busy: bool) {
+        if is_busy == std::mem::replace(&mut self.is_busy, is_busy) {
             return;
         }
-        let shared = &self.process_dispatchers.0;
-        if activity == Activity::Busy {
+        let shared = &self.shared;
+        if is_busy {
             shared.busy.fetch_add(1, Ordering::SeqCst);
         } else {
             shared.busy.fetch_sub(1, Ordering::SeqCst);
             let host = shared.host.load(Ordering::SeqCst);
             if ![NOBODY, self.number].contains(&host) {
-                self.process_dispatchers.wake(|number| number == host);
+                self.shared.wake(|number| number == host);
             }
         }
     }
 
     /// Returns whether this dispatcher may claim. If so, it is marked as busy.
     pub(super) fn may_claim(&mut self) -> bool {
-        let before = self.activity;
-        self.set(Activity::Busy);
-        let may =
-            [NOBODY, self.number].contains(&self.process_dispatchers.0.host.load(Ordering::SeqCst));
+        let before = self.is_busy;
+        self.set_busy(true);
+        let may = [NOBODY, self.number].contains(&self.shared.host.load(Ordering::SeqCst));
         if !may {
-            self.set(before);
+            self.set_busy(before);
         }
         may
     }
@@ -118,25 +112,16 @@ impl Member {
     /// Starts a cooldown: no dispatcher isolates a delivery before `until`.
     pub(super) fn rest(&self, until: Duration) {
         let until = u64::try_from(until.as_micros()).unwrap_or(u64::MAX);
-        self.process_dispatchers
-            .0
-            .rests_until
-            .fetch_max(until, Ordering::SeqCst);
+        self.shared.rests_until.fetch_max(until, Ordering::SeqCst);
     }
 
     pub(super) fn rests_until(&self) -> Duration {
-        Duration::from_micros(
-            self.process_dispatchers
-                .0
-                .rests_until
-                .load(Ordering::SeqCst),
-        )
+        Duration::from_micros(self.shared.rests_until.load(Ordering::SeqCst))
     }
 
     /// Tries to become the host. Returns false if there already is one.
     pub(super) fn enter(&self) -> bool {
-        self.process_dispatchers
-            .0
+        self.shared
             .host
             .compare_exchange(NOBODY, self.number, Ordering::SeqCst, Ordering::SeqCst)
             .is_ok()
@@ -144,30 +129,29 @@ impl Member {
 
     /// Whether all other dispatchers are idle.
     pub(super) fn is_alone(&self) -> bool {
-        let own = usize::from(self.activity == Activity::Busy);
-        self.process_dispatchers.0.busy.load(Ordering::SeqCst) <= own
+        let own = usize::from(self.is_busy);
+        self.shared.busy.load(Ordering::SeqCst) <= own
     }
 
     /// Gives up the host role and wakes the other dispatchers.
     pub(super) fn leave(&self) {
-        let left = self.process_dispatchers.0.host.compare_exchange(
+        let left = self.shared.host.compare_exchange(
             self.number,
             NOBODY,
             Ordering::SeqCst,
             Ordering::SeqCst,
         );
         if left.is_ok() {
-            self.process_dispatchers
-                .wake(|number| number != self.number);
+            self.shared.wake(|number| number != self.number);
         }
     }
 }
 
 impl Drop for Member {
     fn drop(&mut self) {
-        self.set(Activity::Idle);
+        self.set_busy(false);
         self.leave();
-        lock(&self.process_dispatchers.0.members)
+        lock(&self.shared.members)
             .wakes
             .retain(|(number, _)| *number != self.number);
     }
@@ -187,7 +171,7 @@ mod tests {
         );
         assert!(other.may_claim() && one.enter());
         assert!(!one.is_alone() && !other.enter(), "one at a time");
-        other.set(Activity::Idle);
+        other.set_busy(false);
         assert!(
             wake.take() && one.is_alone(),
             "it hears when the last one has ended"
