@@ -206,7 +206,7 @@ impl DispatchLoop {
     /// the same time.
     async fn abandon_round(&mut self) {
         self.stop_claiming();
-        self.cancel_for_stop();
+        self.cancel.stop();
         loop {
             self.collect();
             if self.in_slots == 0 {
