@@ -268,10 +268,13 @@ pub(crate) fn held_back(claimed: &Claimed, limit: &RateLimit, now: Timestamp) ->
         return Verdict::Release;
     }
     let error = Error::tenant_rate_limited(limit.until.since(now));
-    Verdict::Postpone {
-        due_at: limit.until,
-        error: ErrorInfo::of(&error).to_json(),
-    }
+    postponed(limit.until, &error)
+}
+
+/// Postpones a delivery that never started, and stores the reason as its error.
+pub(crate) fn postponed(due_at: Timestamp, why: &Error) -> Verdict {
+    let error: String = ErrorInfo::of(why).to_json();
+    Verdict::Postpone { due_at, error }
 }
 
 /// Releases the delivery unchanged. It has no delay of its own and runs again with a later claim.
