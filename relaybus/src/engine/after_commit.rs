@@ -4,11 +4,13 @@
 //! Unless the store reports commits, the bus wakes the dispatcher 25, 100 and 250 ms after the latest publish. The
 //! regular poll finds events that commit later.
 
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use tokio::sync::Notify;
 
+use super::Engine;
 use crate::clock::Clock;
 use crate::panics::lock;
 use crate::store::Watchers;
@@ -36,18 +38,21 @@ struct Series {
     next: Duration,
 }
 
-impl CommitPolls {
-    /// Wakes the dispatcher a few times after a publish at this moment.
-    pub(super) fn after_publish(self: &Arc<Self>, clock: &Arc<dyn Clock>, dispatchers: &Watchers) {
-        if self.published(clock.monotonic()) {
-            drop(task::spawn(look(
-                self.clone(),
-                clock.clone(),
-                dispatchers.clone(),
-            )));
+impl Engine {
+    /// Schedules a few polls after a publish in a transaction whose commit the bus cannot observe.
+    pub(crate) fn look_after_commit(&self) {
+        let dispatches = self.options.dispatcher.enabled && self.is_running.load(Ordering::Relaxed);
+        if dispatches
+            && !self.store.backend().capabilities().reports_commits
+            && self.commit_polls.published(self.clock.monotonic())
+        {
+            let (polls, clock) = (self.commit_polls.clone(), self.clock.clone());
+            drop(task::spawn(look(polls, clock, self.dispatchers.clone())));
         }
     }
+}
 
+impl CommitPolls {
     /// Restarts the series for a publish at `now`. Returns true if no series was active, so the caller must start the
     /// task.
     ///
@@ -76,16 +81,11 @@ impl CommitPolls {
 
     fn looked(&self, at: Duration) {
         let mut series = lock(&self.series);
-        let next = series.as_ref().and_then(|running| {
-            POLL_DELAYS
-                .iter()
-                .map(|look| running.latest_publish + *look)
-                .find(|next| *next > at)
+        *series = series.take().and_then(|running| {
+            let times = POLL_DELAYS.map(|delay| running.latest_publish + delay);
+            let next: Duration = times.into_iter().find(|next| *next > at)?;
+            Some(Series { next, ..running })
         });
-        match (&mut *series, next) {
-            (Some(running), Some(next)) => running.next = next,
-            _ => *series = None,
-        }
     }
 }
 

@@ -6,15 +6,17 @@
 //! A handler that ends a shared transaction, or leaves a savepoint in it, makes the other events run again. Smaller batches would
 //! meet the same fault, so the handler's events share no transaction for [`UNSHARED_PERIOD`].
 
+use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
+
+use crate::panics::lock;
 
 const SERIAL_PERIOD: Duration = Duration::from_secs(60);
 const UNSHARED_PERIOD: Duration = Duration::from_secs(600);
 
 /// How a handler with `batch` runs.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct Batching {
     /// The maximum number of events in one transaction or call.
     pub(crate) size: usize,
@@ -32,9 +34,7 @@ impl Batching {
         Self {
             size,
             is_one_call,
-            serial_until: Mutex::default(),
-            serial: tokio::sync::Mutex::default(),
-            unshared_until: AtomicU64::new(0),
+            ..Self::default()
         }
     }
 
@@ -47,14 +47,9 @@ impl Batching {
             .store((now + UNSHARED_PERIOD).as_secs(), Ordering::Relaxed);
     }
 
-    fn serial_until(&self) -> MutexGuard<'_, Duration> {
-        let until = self.serial_until.lock();
-        until.unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Records that a batch's transaction conflicted with another. Returns whether batches ran concurrently until now.
     pub(crate) fn conflicted(&self, now: Duration) -> bool {
-        std::mem::replace(&mut *self.serial_until(), now + SERIAL_PERIOD) <= now
+        std::mem::replace(&mut *lock(&self.serial_until), now + SERIAL_PERIOD) <= now
     }
 
     /// Waits for the other batches if they run one at a time. The batch keeps the guard until its transaction has ended.
@@ -62,7 +57,7 @@ impl Batching {
         &self,
         now: Duration,
     ) -> Option<tokio::sync::MutexGuard<'_, ()>> {
-        let is_serial = now < *self.serial_until();
+        let is_serial = now < *lock(&self.serial_until);
         if is_serial {
             Some(self.serial.lock().await)
         } else {

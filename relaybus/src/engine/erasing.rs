@@ -6,8 +6,8 @@
 //! because it waits for the first handler of its type.
 
 use std::collections::HashSet;
+use std::sync::Mutex;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Mutex, PoisonError};
 
 use tokio::sync::Notify;
 
@@ -48,17 +48,13 @@ impl FinishedEvents {
     }
 
     fn add(&self, id: &EventId) {
-        let mut ids = self.ids.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut ids = lock(&self.ids);
         if ids.len() < MAX_COLLECTED {
             ids.push(id.clone());
         }
         if ids.len() == BATCH {
             self.full.notify_one();
         }
-    }
-
-    fn take(&self) -> Vec<EventId> {
-        std::mem::take(&mut self.ids.lock().unwrap_or_else(PoisonError::into_inner))
     }
 }
 
@@ -78,7 +74,7 @@ impl Engine {
 
     /// Erases the collected events.
     pub(crate) async fn erase_finished(&self) -> Result {
-        let events = self.finished_events.take();
+        let events = std::mem::take(&mut *lock(&self.finished_events.ids));
         if events.is_empty() {
             return Ok(());
         }

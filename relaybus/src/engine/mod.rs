@@ -254,15 +254,6 @@ impl Engine {
         }
     }
 
-    /// Schedules a few polls after a publish in a transaction whose commit the bus cannot observe.
-    pub(crate) fn look_after_commit(&self) {
-        let dispatches = self.options.dispatcher.enabled && self.is_running.load(Ordering::Relaxed);
-        if dispatches && !self.store.backend().capabilities().reports_commits {
-            self.commit_polls
-                .after_publish(&self.clock, &self.dispatchers);
-        }
-    }
-
     /// Reads the durable subscriptions from the store into the cache.
     pub(crate) async fn reload_subscriptions(&self) -> Result<Arc<Known>> {
         let holds: bool = self.options.durable_subscriptions != Some(false);
