@@ -7,10 +7,12 @@
 //! ```
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use futures_util::future::{join, join_all};
 
+use super::background::erase_finished;
 use super::lifecycle::{Lifecycle, Running, StopOf};
 use super::supervise::Dispatcher;
 use crate::dispatch::{ManualRuns, Phase};
@@ -119,27 +121,14 @@ impl Stop {
             end_manual_runs(engine, &lifecycle.dispatchers.manual_runs, times),
         )
         .await;
+        let left = || times.deadline.saturating_sub(engine.clock.monotonic());
         if let Some(reporting) = reporting {
             // Figures are not worth a forced close.
-            let now = engine.clock.monotonic();
-            let patience = (times.deadline.saturating_sub(now) / 4).min(Duration::from_secs(1));
-            ended_by(engine, reporting.stop(), now + patience).await;
+            let limit: Duration = (left() / 4).min(Duration::from_secs(1));
+            engine.timeout(limit, reporting.stop()).await;
         }
-        if engine.erases_payloads()
-            || engine
-                .finished_events
-                .erasers
-                .load(std::sync::atomic::Ordering::Relaxed)
-                > 0
-        {
-            let now = engine.clock.monotonic();
-            let patience = times.deadline.saturating_sub(now) / 2;
-            ended_by(
-                engine,
-                super::background::erase_finished(engine),
-                now + patience,
-            )
-            .await;
+        if engine.erases_payloads() || engine.finished_events.erasers.load(Relaxed) > 0 {
+            engine.timeout(left() / 2, erase_finished(engine)).await;
         }
         let closed = close(&lifecycle, times).await;
         let observers = &engine.observers;
