@@ -50,16 +50,6 @@ pub(crate) enum Aim {
     Claim,
 }
 
-/// Whether more deliveries may be due after a claim.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) enum Left {
-    /// It found everything that was due.
-    #[default]
-    Nothing,
-    /// It filled its batch, or was cut short: more may be due.
-    More,
-}
-
 /// The state of the rules. Times are monotonic.
 #[derive(Debug, Default)]
 pub(crate) struct ClaimTimer {
@@ -136,11 +126,11 @@ impl ClaimTimer {
         self.more || self.refillable
     }
 
-    /// A claim was sent at `now`.
-    pub(crate) fn claimed(&mut self, now: Duration, left: Left) {
+    /// A claim was sent at `now`. `more` says that it filled its batch or was cut short, so that more may be due.
+    pub(crate) fn claimed(&mut self, now: Duration, more: bool) {
         self.last_claim = Some(now);
         self.wakes_at.take_if(|at| *at <= now);
-        self.more = left == Left::More;
+        self.more = more;
         self.woken = false;
         self.refillable = false;
     }
@@ -199,13 +189,16 @@ impl ClaimTimer {
 mod tests {
     use super::*;
 
+    const MORE: bool = true;
+    const NO_MORE: bool = false;
+
     const fn ms(millis: u64) -> Duration {
         Duration::from_millis(millis)
     }
 
-    fn after_claim(left: Left) -> ClaimTimer {
+    fn after_claim(more: bool) -> ClaimTimer {
         let mut schedule = ClaimTimer::new(10, ms(1000));
-        schedule.claimed(ms(100), left);
+        schedule.claimed(ms(100), more);
         schedule
     }
 
@@ -216,35 +209,35 @@ mod tests {
 
     #[test]
     fn a_full_claim_is_followed_by_the_next_at_once() {
-        assert_eq!(after_claim(Left::More).next(ms(100), 10), Next::Claim);
+        assert_eq!(after_claim(MORE).next(ms(100), 10), Next::Claim);
     }
 
     #[test]
     fn a_claim_that_was_not_full_waits_for_the_poll() {
         assert_eq!(
-            after_claim(Left::Nothing).next(ms(100), 10),
+            after_claim(NO_MORE).next(ms(100), 10),
             Next::WaitUntil(ms(1100))
         );
-        assert_eq!(after_claim(Left::Nothing).next(ms(1100), 10), Next::Claim);
+        assert_eq!(after_claim(NO_MORE).next(ms(1100), 10), Next::Claim);
     }
 
     #[test]
     fn slots_are_refilled_in_groups_of_seventy_percent() {
-        let schedule = after_claim(Left::More);
+        let schedule = after_claim(MORE);
         assert_eq!(schedule.next(ms(101), 6), Next::WaitUntil(ms(110)));
         assert_eq!(schedule.next(ms(101), 7), Next::Claim);
     }
 
     #[test]
     fn a_few_free_slots_are_refilled_after_ten_milliseconds() {
-        let schedule = after_claim(Left::More);
+        let schedule = after_claim(MORE);
         assert_eq!(schedule.next(ms(109), 1), Next::WaitUntil(ms(110)));
         assert_eq!(schedule.next(ms(110), 1), Next::Claim);
     }
 
     #[test]
     fn work_that_was_claimed_ahead_delays_a_refill_but_no_wake_up() {
-        let mut schedule = after_claim(Left::More);
+        let mut schedule = after_claim(MORE);
         schedule.has_work_ahead = true;
         assert_eq!(schedule.next(ms(110), 6), Next::WaitUntil(ms(130)));
         assert_eq!(schedule.next(ms(110), 7), Next::Claim);
@@ -254,19 +247,19 @@ mod tests {
 
     #[test]
     fn wake_ups_within_five_milliseconds_are_merged() {
-        let mut schedule = after_claim(Left::Nothing);
+        let mut schedule = after_claim(NO_MORE);
         schedule.wake();
         schedule.wake();
         assert_eq!(schedule.next(ms(102), 10), Next::WaitUntil(ms(105)));
         assert_eq!(schedule.next(ms(105), 10), Next::Claim);
-        schedule.claimed(ms(105), Left::Nothing);
+        schedule.claimed(ms(105), NO_MORE);
         assert_eq!(schedule.next(ms(106), 10), Next::WaitUntil(ms(1105)));
     }
 
     #[test]
     fn the_gap_between_claims_grows_with_store_latency_up_to_five_milliseconds() {
         for (took, asked_at) in [(0, 101), (1, 103), (2, 105), (60, 105)] {
-            let mut schedule = after_claim(Left::Nothing);
+            let mut schedule = after_claim(NO_MORE);
             schedule.answered(ms(100), ms(100 + took));
             schedule.wake();
             assert_eq!(
@@ -279,7 +272,7 @@ mod tests {
 
     #[test]
     fn a_claim_is_sent_with_completions_only_after_a_wake_up() {
-        let mut schedule = after_claim(Left::Nothing);
+        let mut schedule = after_claim(NO_MORE);
         assert!(!schedule.claims_along(ms(101), 10), "nobody woke it");
         schedule.wake();
         assert!(schedule.claims_along(ms(101), 10));
@@ -293,7 +286,7 @@ mod tests {
 
     #[test]
     fn another_wake_up_is_expected_only_while_wake_ups_are_frequent() {
-        let mut schedule = after_claim(Left::Nothing);
+        let mut schedule = after_claim(NO_MORE);
         schedule.woken(ms(100));
         schedule.woken(ms(100));
         assert!(!schedule.expects_wake(ms(100)), "they are one");
@@ -309,14 +302,14 @@ mod tests {
 
     #[test]
     fn a_late_wake_up_claims_at_once() {
-        let mut schedule = after_claim(Left::Nothing);
+        let mut schedule = after_claim(NO_MORE);
         schedule.wake();
         assert_eq!(schedule.next(ms(300), 1), Next::Claim);
     }
 
     #[test]
     fn settled_deliveries_trigger_a_claim_only_when_more_may_be_due() {
-        let mut schedule = after_claim(Left::Nothing);
+        let mut schedule = after_claim(NO_MORE);
         assert_eq!(schedule.next(ms(120), 10), Next::WaitUntil(ms(1100)));
         schedule.made_room();
         assert_eq!(schedule.next(ms(120), 10), Next::Claim);
@@ -324,7 +317,7 @@ mod tests {
 
     #[test]
     fn nothing_is_claimed_without_a_slot() {
-        let mut schedule = after_claim(Left::More);
+        let mut schedule = after_claim(MORE);
         schedule.wake();
         assert!(matches!(schedule.next(ms(5000), 0), Next::WaitUntil(_)));
         assert_eq!(schedule.next(ms(5000), 1), Next::Claim);
@@ -332,7 +325,7 @@ mod tests {
 
     #[test]
     fn claims_pause_after_a_store_failure() {
-        let mut schedule = after_claim(Left::More);
+        let mut schedule = after_claim(MORE);
         schedule.hold(ms(600));
         assert_eq!(schedule.next(ms(500), 10), Next::WaitUntil(ms(600)));
         assert_eq!(schedule.next(ms(600), 10), Next::Claim);
@@ -340,7 +333,7 @@ mod tests {
 
     #[test]
     fn a_wake_up_that_came_during_a_claim_claims_again() {
-        let mut schedule = after_claim(Left::Nothing);
+        let mut schedule = after_claim(NO_MORE);
         schedule.wake();
         assert_eq!(schedule.next(ms(106), 10), Next::Claim);
     }

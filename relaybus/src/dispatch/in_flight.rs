@@ -5,7 +5,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::assignment::Assignment;
-use super::claim_timer::Left;
 use super::pace::Pace;
 use super::planner::{Offer, Plan};
 use crate::engine::HandlerSpec;
@@ -456,11 +455,11 @@ impl InFlight {
         self.handlers[handler].got += 1;
     }
 
-    /// A claim ended.
-    pub(super) fn claim_ended(&mut self, left: Left) {
+    /// Records the end of a claim, and whether more deliveries may be due.
+    pub(super) fn claim_ended(&mut self, has_more: bool) {
         for count in &mut self.handlers {
             if count.asked > 0 {
-                count.ran_dry = left == Left::Nothing && count.got < count.asked;
+                count.ran_dry = !has_more && count.got < count.asked;
             }
         }
     }

@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use super::DispatchLoop;
 use crate::dispatch::assignment::Assignment;
-use crate::dispatch::claim_timer::{Aim, Left};
+use crate::dispatch::claim_timer::Aim;
 use crate::dispatch::manual_runs::ManualRun;
 use crate::dispatch::process_dispatchers::ProcessDispatchers;
 use crate::dispatch::shared::Shared;
@@ -27,7 +27,7 @@ pub(super) struct Round {
     /// The number of attempts that have finished.
     pub(super) ended: usize,
     /// Whether more deliveries may be due after the round's claim.
-    pub(super) left: Left,
+    pub(super) has_more: bool,
     /// The error that ends the round.
     pub(super) fault: Option<Error>,
 }
@@ -155,8 +155,8 @@ impl DispatchLoop {
             let ended = self.run_claim().await?;
             // A store may scan many deliveries before it finds one that can run. An empty result also proves nothing if
             // the session was lost.
-            let left = self.manual_run.as_ref().map_or(Left::Nothing, |it| it.left);
-            let is_exhausted: bool = left == Left::Nothing && self.session.is_some();
+            let has_more: bool = self.manual_run.as_ref().is_some_and(|it| it.has_more);
+            let is_exhausted: bool = !has_more && self.session.is_some();
             if ended > 0 || is_exhausted && has_swept {
                 return Ok(ended);
             }
