@@ -41,14 +41,7 @@ pub(crate) use handlers::{DynCall, HandlerSpec, Handlers, Kind, Naming, RouteTar
 pub(crate) use isolated::{Announcement, Isolated, within};
 pub use middleware::HandlerCall;
 pub(crate) use middleware::{Middleware, ReadyLayers, TransactionSlot, call};
-pub(crate) use options::{BusOptions, Subscription};
-pub use options::{
-    DEFAULT_BYTES_IN_FLIGHT, DEFAULT_COMPLETION_BATCH, DEFAULT_COMPLETION_WINDOW,
-    DEFAULT_CONCURRENCY, DEFAULT_LEASE, DEFAULT_POLL_INTERVAL, DEFAULT_PURGE_BATCH,
-    DEFAULT_RETENTION, DEFAULT_RETENTION_INTERVAL, DEFAULT_RUN_LENGTH, DEFAULT_SEND_CONCURRENCY,
-    DEFAULT_SEND_RUN_LENGTH, DEFAULT_SHUTDOWN_TIMEOUT, DEFAULT_TRANSACTION_TIMEOUT,
-    DispatcherOptions, RetainPayloads, RetentionOptions, UnroutedEvents,
-};
+pub use options::*;
 pub(crate) use payload_keys::{MAX_WARNED_TYPES, implicit_key};
 pub(crate) use registration::{Given, Surroundings, assemble};
 pub(crate) use retention::{DEFAULTS, Records, Retention};
@@ -252,14 +245,6 @@ impl Engine {
             Some(make) => make(),
             None => self.ids.next(self.clock.now(), &self.chance),
         }
-    }
-
-    /// Reads the durable subscriptions from the store into the cache.
-    pub(crate) async fn reload_subscriptions(&self) -> Result<Arc<Known>> {
-        let holds: bool = self.options.durable_subscriptions != Some(false);
-        (self.subscribers)
-            .reload(&self.store, &self.handlers, holds, &self.dispatchers)
-            .await
     }
 
     pub(crate) fn has_warned_unrouted(&self, event_type: &EventType) -> bool {

@@ -5,14 +5,15 @@ use std::sync::{Arc, PoisonError, RwLock};
 
 use tokio::sync::watch;
 
+use super::Engine;
 use super::handlers::Handlers;
 use super::takers::{Origin, Takers};
 use crate::error::{Error, Result};
 use crate::escaped::Escaped;
 use crate::event::EventType;
 use crate::handler_id::HandlerId;
+use crate::store::Watchers;
 use crate::store::subscriptions::{Subscription, Versioned};
-use crate::store::{AnyStore, Watchers};
 
 /// The cache. It starts empty, with the version 0.
 #[derive(Debug, Default)]
@@ -36,6 +37,31 @@ pub(crate) struct Known {
     pub(crate) subscriptions: Vec<Subscription>,
     /// The bus's own and the subscribed handlers.
     takers: Takers,
+}
+
+impl Engine {
+    /// Updates the cache, and returns subscriptions that were read from the store after this call began.
+    pub(crate) async fn reload_subscriptions(&self) -> Result<Arc<Known>> {
+        let store = self.store.subscriptions();
+        let (cache, own) = (&self.subscribers, &self.handlers);
+        let started_before = cache.reloads_started.load(Ordering::SeqCst);
+        let _reloading = cache.reloading.lock().await;
+        let known = cache.known();
+        if known.reload > started_before {
+            return Ok(known);
+        }
+        let reload = cache.reloads_started.fetch_add(1, Ordering::SeqCst) + 1;
+        // The version comes first: a list that is newer than its version is merely reloaded once more.
+        let version = store.version().await?;
+        let all: Vec<Subscription> = store.subscriptions().await?;
+        // A bus without durable subscriptions ignores marks.
+        let holds: bool = self.options.durable_subscriptions != Some(false);
+        let is_held =
+            |one: &&Subscription| holds && one.is_held() && own.by_id.contains_key(&one.handler);
+        let held = all.iter().filter(is_held).cloned().collect();
+        cache.hold(held, own, &self.dispatchers);
+        Ok(cache.store(reload, (version, all), own))
+    }
 }
 
 impl Subscribers {
@@ -66,33 +92,7 @@ impl Subscribers {
             .map_or(Ok(()), |text| Err(Error::configuration(text)))
     }
 
-    /// Returns subscriptions that were read from the store after this call began. `holds` is false for a bus that ignores
-    /// marks, and `dispatchers` are woken when a hold ends.
-    pub(crate) async fn reload(
-        &self,
-        store: &AnyStore,
-        own: &Handlers,
-        holds: bool,
-        dispatchers: &Watchers,
-    ) -> Result<Arc<Known>> {
-        let store = store.subscriptions();
-        let started_before = self.reloads_started.load(Ordering::SeqCst);
-        let _reloading = self.reloading.lock().await;
-        let known = self.known();
-        if known.reload > started_before {
-            return Ok(known);
-        }
-        let reload = self.reloads_started.fetch_add(1, Ordering::SeqCst) + 1;
-        // The version comes first: a list that is newer than its version is merely reloaded once more.
-        let version = store.version().await?;
-        let all: Vec<Subscription> = store.subscriptions().await?;
-        let is_held =
-            |one: &&Subscription| holds && one.is_held() && own.by_id.contains_key(&one.handler);
-        let held = all.iter().filter(is_held).cloned().collect();
-        self.hold(held, own, dispatchers);
-        Ok(self.store(reload, (version, all), own))
-    }
-
+    /// Wakes the `dispatchers` if a hold has ended.
     fn hold(&self, held: Arc<[Subscription]>, own: &Handlers, dispatchers: &Watchers) {
         let earlier: Arc<[Subscription]> = self.held.send_replace(held.clone());
         let was_asked = |one: &Subscription| {
