@@ -8,7 +8,7 @@ use tokio::sync::Notify;
 use super::announcer::Announcer;
 use super::reporter::Reporter;
 use super::stop::StopResult;
-use super::supervise::Dispatcher;
+use super::supervise::{Dispatcher, Tasks};
 use super::transport_owners::Owned;
 use super::{background, warnings};
 use crate::catalog::Declarations;
@@ -59,18 +59,6 @@ enum State {
     Running(Running),
     Stopping,
     Stopped(StopResult),
-}
-
-impl State {
-    fn name(&self) -> &'static str {
-        match self {
-            Self::Idle => "idle",
-            Self::Starting => "starting",
-            Self::Running(_) => "running",
-            Self::Stopping => "stopping",
-            Self::Stopped(_) => "stopped",
-        }
-    }
 }
 
 /// What a running bus keeps alive.
@@ -128,12 +116,6 @@ impl Lifecycle {
         matches!(*lock(&self.state), State::Running(_))
     }
 
-    /// Whether it is running, and so is its dispatcher where it has one: only a panic ends
-    /// that before a stop.
-    pub(crate) fn is_working(&self) -> bool {
-        self.is_running() && self.dispatcher_fault().is_none()
-    }
-
     /// Why the dispatcher of a running bus does not work.
     pub(crate) fn dispatcher_fault(&self) -> Option<ErrorInfo> {
         match &*lock(&self.state) {
@@ -176,39 +158,19 @@ impl Lifecycle {
 
     fn begin_start(&self) -> Result<Starting<'_>> {
         let mut state = lock(&self.state);
-        match &*state {
+        let cause: &str = match *state {
             State::Idle => {
                 *state = State::Starting;
-                Ok(Starting(Some(self)))
+                return Ok(Starting(self));
             }
-            other => {
-                let todo = if matches!(other, State::Stopped(_)) {
-                    "so build a new bus"
-                } else {
-                    "so do not call `start` again"
-                };
-                Err(Error::lifecycle(format!(
-                    "the bus cannot be started: it is {}, {todo}",
-                    other.name()
-                )))
-            }
-        }
-    }
-
-    fn finish_start(&self, running: Result<Running>) -> Result<()> {
-        let mut state = lock(&self.state);
-        match running {
-            Ok(running) => {
-                *state = State::Running(running);
-                self.engine.is_running.store(true, Ordering::Relaxed);
-                Ok(())
-            }
-            // A failed start leaves the bus idle: the cause can be removed and the start repeated.
-            Err(error) => {
-                *state = State::Idle;
-                Err(error)
-            }
-        }
+            State::Starting => "starting, so do not call `start` again",
+            State::Running(_) => "running, so do not call `start` again",
+            State::Stopping => "stopping, so do not call `start` again",
+            State::Stopped(_) => "stopped, so build a new bus",
+        };
+        Err(Error::lifecycle(format!(
+            "the bus cannot be started: it is {cause}"
+        )))
     }
 
     pub(super) fn begin_stop(&self) -> Result<StopOf> {
@@ -239,31 +201,29 @@ impl Lifecycle {
     }
 }
 
-/// A start that has begun. One that is dropped half-way leaves the bus idle.
-struct Starting<'a>(Option<&'a Lifecycle>);
+/// A start that has begun. One that fails or is dropped half-way leaves the bus idle, so that it can be repeated.
+struct Starting<'a>(&'a Lifecycle);
 
 impl Starting<'_> {
-    fn finish(mut self, running: Result<Running>) -> Result<()> {
-        // Once it has ended, the state may be that of the next start.
-        self.0
-            .take()
-            .map_or(Ok(()), |lifecycle| lifecycle.finish_start(running))
+    fn succeeded(self, running: Running) {
+        let mut state = lock(&self.0.state);
+        *state = State::Running(running);
+        self.0.engine.is_running.store(true, Ordering::Relaxed);
+        std::mem::forget(self);
     }
 }
 
 impl Drop for Starting<'_> {
     fn drop(&mut self) {
-        if let Some(lifecycle) = self.0 {
-            *lock(&lifecycle.state) = State::Idle;
-        }
+        *lock(&self.0.state) = State::Idle;
     }
 }
 
 impl Lifecycle {
     pub(crate) async fn start(self: &Arc<Self>) -> Result<()> {
         let starting = self.begin_start()?;
-        let running = self.start_parts().await;
-        starting.finish(running)?;
+        let running = self.start_parts().await?;
+        starting.succeeded(running);
         warnings::log_start(&self.engine);
         Ok(())
     }
@@ -304,10 +264,10 @@ impl Lifecycle {
         drop(store.prepare_handlers(&handlers).await);
         // Before the transports, so that the handlers are owed every message that this process receives.
         Box::pin(worker::subscribe(engine)).await?;
-        let mut tasks: Vec<AbortOnDrop> = Vec::new();
+        let mut tasks: Tasks = Tasks::of(engine);
         #[cfg(feature = "cron")]
-        tasks.extend(self.start_schedules().await?);
-        tasks.extend(self.start_announcer().await?);
+        self.start_schedules(&mut tasks).await;
+        self.start_announcer(&mut tasks).await?;
         self.connect().await?;
         let dispatches = engine.options.dispatcher.enabled && !engine.handlers.by_id.is_empty();
         let mut watch = None;
@@ -336,41 +296,33 @@ impl Lifecycle {
             engine
                 .hears_commits
                 .store(watch.is_some(), Ordering::Relaxed);
-            let start = |one| Dispatcher::start(engine, self.states(), &self.dispatchers, one);
+            let start =
+                |one| Dispatcher::start(engine, self.states(), self.dispatchers.clone(), one);
             dispatchers.extend(Assignment::of_a_bus(engine).map(start));
         }
-        tasks.extend(background::start(engine, &self.dispatchers, first_purge));
+        background::start(engine, &self.dispatchers, first_purge, &mut tasks);
         if engine.store.backend().capabilities().timers {
             let timers: Arc<Timers> = self.timers.clone();
-            tasks.push(super::supervise::spawn(
-                engine,
-                "timer task",
-                Stage::Timers,
-                move |engine| timers.clone().run(engine),
-            ));
+            let run = move |engine| timers.clone().run(engine);
+            tasks.spawn("timer task", Stage::Timers, run);
         }
         Ok(Running {
             reporting: reporter.map(|reporter| background::Reporting::start(engine, reporter)),
             dispatchers,
-            background: tasks,
+            background: tasks.running,
             watch,
         })
     }
 
-    async fn start_announcer(&self) -> Result<Option<AbortOnDrop>> {
-        let engine = &self.engine;
-        let (Some(announcer), true) = (self.announcer.clone(), engine.options.dispatcher.enabled)
-        else {
-            return Ok(None);
-        };
-        announcer.begin().await?;
-        let run = move |_| announcer.clone().run();
-        Ok(Some(super::supervise::spawn(
-            engine,
-            "dead letter task",
-            Stage::Announce,
-            run,
-        )))
+    async fn start_announcer(&self, tasks: &mut Tasks) -> Result {
+        if let Some(announcer) = self.announcer.clone()
+            && self.engine.options.dispatcher.enabled
+        {
+            announcer.begin().await?;
+            let run = move |_| announcer.clone().run();
+            tasks.spawn("dead letter task", Stage::Announce, run);
+        }
+        Ok(())
     }
 
     /// Publishes the due ticks and timers, and returns the first error.

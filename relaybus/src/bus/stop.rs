@@ -7,10 +7,12 @@
 //! ```
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use futures_util::future::{join, join_all};
 
+use super::background::erase_finished;
 use super::lifecycle::{Lifecycle, Running, StopOf};
 use super::supervise::Dispatcher;
 use crate::dispatch::{ManualRuns, Phase};
@@ -119,27 +121,14 @@ impl Stop {
             end_manual_runs(engine, &lifecycle.dispatchers.manual_runs, times),
         )
         .await;
+        let left = || times.deadline.saturating_sub(engine.clock.monotonic());
         if let Some(reporting) = reporting {
             // Figures are not worth a forced close.
-            let now = engine.clock.monotonic();
-            let patience = (times.deadline.saturating_sub(now) / 4).min(Duration::from_secs(1));
-            ended_by(engine, reporting.stop(), now + patience).await;
+            let limit: Duration = (left() / 4).min(Duration::from_secs(1));
+            engine.timeout(limit, reporting.stop()).await;
         }
-        if engine.erases_payloads()
-            || engine
-                .finished_events
-                .erasers
-                .load(std::sync::atomic::Ordering::Relaxed)
-                > 0
-        {
-            let now = engine.clock.monotonic();
-            let patience = times.deadline.saturating_sub(now) / 2;
-            ended_by(
-                engine,
-                super::background::erase_finished(engine),
-                now + patience,
-            )
-            .await;
+        if engine.erases_payloads() || engine.finished_events.erasers.load(Relaxed) > 0 {
+            engine.timeout(left() / 2, erase_finished(engine)).await;
         }
         let closed = close(&lifecycle, times).await;
         let observers = &engine.observers;
@@ -180,12 +169,12 @@ async fn end_dispatcher(
     mut dispatcher: Dispatcher,
     times: Times,
 ) -> Option<usize> {
-    dispatcher.enter(Phase::Draining);
+    dispatcher.phase.send_replace(Phase::Draining);
     if ended_by(engine, &mut dispatcher.task, times.cancel_at).await {
         return None;
     }
-    dispatcher.enter(Phase::Cancelling);
-    dispatcher.stop_now();
+    dispatcher.phase.send_replace(Phase::Cancelling);
+    dispatcher.stop_now.cancel();
     if ended_by(engine, &mut dispatcher.task, times.deadline).await {
         return None;
     }
@@ -222,22 +211,14 @@ async fn close(lifecycle: &Arc<Lifecycle>, times: Times) -> bool {
 
 async fn ended_by<F: Future>(engine: &Engine, ending: F, deadline: Duration) -> bool {
     let left = deadline.saturating_sub(engine.clock.monotonic());
-    tokio::select! {
-        biased;
-        _ = ending => true,
-        () = engine.clock.sleep(left) => false,
-    }
+    engine.timeout(left, ending).await.is_some()
 }
 
 async fn close_all(engine: Arc<Engine>) {
     for transport in engine.transports.values() {
-        if let Err(error) = transport.close().await {
-            engine.observers.failure(Stage::Stop, &error);
-        }
+        engine.report_error(Stage::Stop, transport.close().await);
     }
-    if engine.sharer.leave()
-        && let Err(error) = engine.store.backend().close().await
-    {
-        engine.observers.failure(Stage::Stop, &error);
+    if engine.sharer.leave() {
+        engine.report_error(Stage::Stop, engine.store.backend().close().await);
     }
 }

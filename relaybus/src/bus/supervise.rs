@@ -45,124 +45,108 @@ impl Waits {
     }
 }
 
-/// What runs and panics again and again.
-struct Supervised<'a> {
-    engine: &'a Engine,
-    /// Its name, and the stage of its failures.
+/// Runs the task named `what`. If it panics, returns the delay before its restart, and the error that was reported.
+async fn supervised(
+    engine: &Engine,
     what: &'static str,
     stage: Stage,
-    waits: Waits,
+    waits: &mut Waits,
+    work: impl Future<Output = ()>,
+) -> Option<(Duration, Error)> {
+    let began = engine.clock.monotonic();
+    let panic = AssertUnwindSafe(work).catch_unwind().await.err()?;
+    let wait = waits.next(engine.clock.monotonic().saturating_sub(began));
+    let text = panic_text(panic);
+    let error = Error::lifecycle(format!(
+        "the {what} panicked (`{text}`) and will restart in {wait:?}"
+    ));
+    tracing::error!(
+        wait_ms = wait.as_millis(),
+        panic = text,
+        "the {} of the bus panicked",
+        Escaped(&what)
+    );
+    engine.observers.failure(stage, &error);
+    Some((wait, error))
 }
 
-impl<'a> Supervised<'a> {
-    fn new(engine: &'a Engine, what: &'static str, stage: Stage) -> Self {
-        Self {
-            engine,
-            what,
-            stage,
-            waits: Waits(FIRST_WAIT),
-        }
-    }
-
-    /// Runs `work` to its end, or to its panic: then how long to wait, and what to tell.
-    async fn run(&mut self, work: impl Future<Output = ()>) -> Option<(Duration, Error)> {
-        let began = self.engine.clock.monotonic();
-        let panic = AssertUnwindSafe(work).catch_unwind().await.err()?;
-        let wait = self
-            .waits
-            .next(self.engine.clock.monotonic().saturating_sub(began));
-        let text = panic_text(panic);
-        let error = Error::lifecycle(format!(
-            "the {} panicked (`{text}`) and will restart in {wait:?}",
-            self.what
-        ));
-        tracing::error!(
-            wait_ms = wait.as_millis(),
-            panic = text,
-            "the {} of the bus panicked",
-            Escaped(&self.what)
-        );
-        self.engine.observers.failure(self.stage, &error);
-        Some((wait, error))
-    }
+/// Background tasks of a bus. Dropping this value aborts them.
+pub(super) struct Tasks {
+    engine: Arc<Engine>,
+    pub(super) running: Vec<AbortOnDrop>,
 }
 
-/// Starts a task of the bus that ends with its guard.
-pub(super) fn spawn<F>(
-    engine: &Arc<Engine>,
-    what: &'static str,
-    stage: Stage,
-    mut work: impl FnMut(Arc<Engine>) -> F + Send + 'static,
-) -> AbortOnDrop
-where
-    F: Future<Output = ()> + Send + 'static,
-{
-    let engine = engine.clone();
-    AbortOnDrop(task::spawn(async move {
-        let mut supervised = Supervised::new(&engine, what, stage);
-        while let Some((wait, _)) = supervised.run(work(engine.clone())).await {
-            engine.clock.sleep(wait).await;
-        }
-    }))
+impl Tasks {
+    pub(super) fn of(engine: &Arc<Engine>) -> Self {
+        let (engine, running) = (engine.clone(), Vec::new());
+        Self { engine, running }
+    }
+
+    /// Starts a task that calls `work` again after each panic.
+    pub(super) fn spawn<F: Future<Output = ()> + Send + 'static>(
+        &mut self,
+        what: &'static str,
+        stage: Stage,
+        mut work: impl FnMut(Arc<Engine>) -> F + Send + 'static,
+    ) {
+        let engine = self.engine.clone();
+        self.running.push(AbortOnDrop(task::spawn(async move {
+            let mut waits = Waits(FIRST_WAIT);
+            while let Some((wait, _)) =
+                supervised(&engine, what, stage, &mut waits, work(engine.clone())).await
+            {
+                engine.clock.sleep(wait).await;
+            }
+        })));
+    }
 }
 
 /// A dispatcher of a running bus.
 pub(super) struct Dispatcher {
     /// Its task has one too, so that the dispatcher always hears of the last phase.
-    phase: watch::Sender<Phase>,
+    pub(super) phase: watch::Sender<Phase>,
     pub(super) in_flight: watch::Receiver<usize>,
     pub(super) task: JoinHandle<()>,
     pub(super) assignment: Arc<Assignment>,
-    now: Arc<Mutex<Now>>,
-}
-
-/// What is known of the dispatcher at the moment.
-#[derive(Default)]
-struct Now {
-    /// Cancels what it runs.
-    stop: CancellationToken,
+    /// Cancels its running handlers.
+    pub(super) stop_now: CancellationToken,
     /// Why it is down.
-    fault: Option<ErrorInfo>,
+    fault: Arc<Mutex<Option<ErrorInfo>>>,
 }
 
 impl Dispatcher {
     pub(super) fn start(
         engine: &Arc<Engine>,
         states: Arc<States>,
-        shared: &Arc<Shared>,
+        shared: Arc<Shared>,
         assignment: Assignment,
     ) -> Self {
         let (phase, phases) = watch::channel(Phase::Running);
         let (flights, in_flight) = watch::channel(0);
-        let (now, assignment) = (Arc::default(), Arc::new(assignment));
-        let work = dispatch(
-            engine.clone(),
-            states,
-            shared.clone(),
-            assignment.clone(),
-            phases,
-            flights,
-            Arc::clone(&now),
-        );
-        let sender = phase.clone();
-        let task = task::spawn(work.map(|()| drop(sender)));
+        let (assignment, stop_now) = (Arc::new(assignment), CancellationToken::new());
+        let (assigned, stop) = (assignment.clone(), stop_now.clone());
+        let new_loop = move |engine| {
+            let (process, assigned) = (&shared.process_dispatchers, assigned.clone());
+            DispatchLoop::new(
+                engine,
+                &states,
+                shared.clone(),
+                process,
+                assigned,
+                stop.clone(),
+            )
+            .reporting(flights.clone())
+        };
+        let (fault, sender) = (Arc::default(), phase.clone());
+        let work = dispatch(engine.clone(), new_loop, phases, Arc::clone(&fault));
         Self {
             phase,
             in_flight,
-            task,
+            task: task::spawn(work.map(|()| drop(sender))),
             assignment,
-            now,
+            stop_now,
+            fault,
         }
-    }
-
-    /// Tells it how far the stop has come.
-    pub(super) fn enter(&self, phase: Phase) {
-        self.phase.send_replace(phase);
-    }
-
-    /// Cancels what it runs.
-    pub(super) fn stop_now(&self) {
-        lock(&self.now).stop.cancel();
     }
 
     /// Whether it has ended for good.
@@ -172,7 +156,7 @@ impl Dispatcher {
 
     /// Why it does not work, when it does not.
     pub(super) fn fault(&self) -> Option<ErrorInfo> {
-        let fault = lock(&self.now).fault.clone();
+        let fault = lock(&self.fault).clone();
         let ended = || {
             ErrorInfo::of(&Error::lifecycle(
                 "the dispatcher has ended permanently: restart the process",
@@ -197,35 +181,22 @@ impl Drop for Dispatcher {
 
 async fn dispatch(
     engine: Arc<Engine>,
-    states: Arc<States>,
-    shared: Arc<Shared>,
-    assignment: Arc<Assignment>,
+    new_loop: impl Fn(Arc<Engine>) -> DispatchLoop,
     mut phases: watch::Receiver<Phase>,
-    flights: watch::Sender<usize>,
-    now: Arc<Mutex<Now>>,
+    fault: Arc<Mutex<Option<ErrorInfo>>>,
 ) {
-    let mut supervised = Supervised::new(&engine, "dispatcher", Stage::Dispatch);
+    let mut waits = Waits(FIRST_WAIT);
     loop {
-        let (phases_of_loop, flights) = (phases.clone(), flights.clone());
         let started = async {
-            let dispatch_loop = DispatchLoop::new(
-                engine.clone(),
-                &states,
-                shared.clone(),
-                &shared.process_dispatchers,
-                assignment.clone(),
-            )
-            .reporting(flights);
-            *lock(&now) = Now {
-                stop: dispatch_loop.stop_now(),
-                fault: None,
-            };
-            dispatch_loop.run(phases_of_loop).await;
+            let dispatch_loop: DispatchLoop = new_loop(engine.clone());
+            *lock(&fault) = None;
+            dispatch_loop.run(phases.clone()).await;
         };
-        let Some((wait, error)) = supervised.run(started).await else {
+        let ran = supervised(&engine, "dispatcher", Stage::Dispatch, &mut waits, started);
+        let Some((wait, error)) = ran.await else {
             return;
         };
-        lock(&now).fault = Some(ErrorInfo::of(&error));
+        *lock(&fault) = Some(ErrorInfo::of(&error));
         tokio::select! {
             biased;
             _ = phases.wait_for(|phase| *phase != Phase::Running) => return,

@@ -26,6 +26,7 @@ mod sealing;
 mod store_answers;
 mod store_time;
 mod subscribers;
+mod takers;
 mod timer_body;
 mod transaction_health;
 mod waiters;
@@ -40,20 +41,14 @@ pub(crate) use handlers::{DynCall, HandlerSpec, Handlers, Kind, Naming, RouteTar
 pub(crate) use isolated::{Announcement, Isolated, within};
 pub use middleware::HandlerCall;
 pub(crate) use middleware::{Middleware, ReadyLayers, TransactionSlot, call};
-pub(crate) use options::{BusOptions, Subscription};
-pub use options::{
-    DEFAULT_BYTES_IN_FLIGHT, DEFAULT_COMPLETION_BATCH, DEFAULT_COMPLETION_WINDOW,
-    DEFAULT_CONCURRENCY, DEFAULT_LEASE, DEFAULT_POLL_INTERVAL, DEFAULT_PURGE_BATCH,
-    DEFAULT_RETENTION, DEFAULT_RETENTION_INTERVAL, DEFAULT_RUN_LENGTH, DEFAULT_SEND_CONCURRENCY,
-    DEFAULT_SEND_RUN_LENGTH, DEFAULT_SHUTDOWN_TIMEOUT, DEFAULT_TRANSACTION_TIMEOUT,
-    DispatcherOptions, RetainPayloads, RetentionOptions, UnroutedEvents,
-};
+pub use options::*;
 pub(crate) use payload_keys::{MAX_WARNED_TYPES, implicit_key};
 pub(crate) use registration::{Given, Surroundings, assemble};
 pub(crate) use retention::{DEFAULTS, Records, Retention};
 pub(crate) use store_answers::StoreAnswers;
 pub(crate) use store_time::StoreTime;
-pub(crate) use subscribers::{Known, Origin};
+pub(crate) use subscribers::Known;
+pub(crate) use takers::Origin;
 pub(crate) use timer_body::TimerBody;
 pub(crate) use waiters::Waiters;
 pub(crate) use wake::Wake;
@@ -65,11 +60,11 @@ use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 
 use crate::clock::{Clock, Timestamp};
-use crate::error::Result;
+use crate::error::{Error, Result};
 use crate::escaped::Escaped;
 use crate::event::{EventId, EventIds, EventType};
 use crate::handler_id::HandlerId;
-use crate::observe::Observers;
+use crate::observe::{Interest, Observers, PublishFinished, Stage};
 use crate::panics::lock;
 use crate::retry::RetryPolicy;
 use crate::seal::Sealer;
@@ -199,6 +194,39 @@ impl Engine {
             .sleep(longest.min(LAST).mul_f64(self.chance.unit()))
     }
 
+    /// Awaits `work`, or drops it and returns `None` once `limit` has passed. It polls `work` at least once.
+    pub(crate) async fn timeout<F: Future>(&self, limit: Duration, work: F) -> Option<F::Output> {
+        tokio::select! {
+            biased;
+            done = work => Some(done),
+            () = self.clock.sleep(limit) => None,
+        }
+    }
+
+    /// Reports the error of background work to the log and the observers.
+    pub(crate) fn report_error(&self, stage: Stage, result: Result) {
+        if let Err(error) = result {
+            self.observers.failure(stage, &error);
+        }
+    }
+
+    /// Reports the end of a publish. Its `duration` is `None` if no observer wants to know.
+    pub(crate) fn report_publish(
+        &self,
+        event_types: &[EventType],
+        duration: Option<Duration>,
+        error: Option<&Error>,
+    ) {
+        let Some(duration) = duration else { return };
+        let report = PublishFinished {
+            event_types,
+            duration,
+            error,
+        };
+        self.observers
+            .call(Interest::PUBLISH, |one| one.publish_finished(&report));
+    }
+
     /// Called after a commit through this bus. Wakes the dispatcher, unless the store does so itself.
     pub(crate) fn committed(&self) {
         if !self.hears_commits.load(Ordering::Relaxed) {
@@ -217,23 +245,6 @@ impl Engine {
             Some(make) => make(),
             None => self.ids.next(self.clock.now(), &self.chance),
         }
-    }
-
-    /// Schedules a few polls after a publish in a transaction whose commit the bus cannot observe.
-    pub(crate) fn look_after_commit(&self) {
-        let dispatches = self.options.dispatcher.enabled && self.is_running.load(Ordering::Relaxed);
-        if dispatches && !self.store.backend().capabilities().reports_commits {
-            self.commit_polls
-                .after_publish(&self.clock, &self.dispatchers);
-        }
-    }
-
-    /// Reads the durable subscriptions from the store into the cache.
-    pub(crate) async fn reload_subscriptions(&self) -> Result<Arc<Known>> {
-        let holds: bool = self.options.durable_subscriptions != Some(false);
-        (self.subscribers)
-            .reload(&self.store, &self.handlers, holds, &self.dispatchers)
-            .await
     }
 
     pub(crate) fn has_warned_unrouted(&self, event_type: &EventType) -> bool {

@@ -1,25 +1,19 @@
 //! The bus's cached copy of the durable subscriptions, combined with its own handlers.
 
-use std::collections::HashMap;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, PoisonError, RwLock};
 
 use tokio::sync::watch;
 
+use super::Engine;
 use super::handlers::Handlers;
+use super::takers::{Origin, Takers};
 use crate::error::{Error, Result};
 use crate::escaped::Escaped;
 use crate::event::EventType;
 use crate::handler_id::HandlerId;
+use crate::store::Watchers;
 use crate::store::subscriptions::{Subscription, Versioned};
-use crate::store::{AnyStore, Watchers};
-
-/// Where an event comes from. Routes get published events only, so that no event returns to its broker.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Origin {
-    Published,
-    Received,
-}
 
 /// The cache. It starts empty, with the version 0.
 #[derive(Debug, Default)]
@@ -41,9 +35,33 @@ pub(crate) struct Known {
     pub(crate) is_read: bool,
     pub(crate) version: i64,
     pub(crate) subscriptions: Vec<Subscription>,
-    /// The bus's own and the subscribed handlers, for the types that have subscriptions.
-    published: HashMap<EventType, Arc<[HandlerId]>>,
-    received: HashMap<EventType, Arc<[HandlerId]>>,
+    /// The bus's own and the subscribed handlers.
+    takers: Takers,
+}
+
+impl Engine {
+    /// Updates the cache, and returns subscriptions that were read from the store after this call began.
+    pub(crate) async fn reload_subscriptions(&self) -> Result<Arc<Known>> {
+        let store = self.store.subscriptions();
+        let (cache, own) = (&self.subscribers, &self.handlers);
+        let started_before = cache.reloads_started.load(Ordering::SeqCst);
+        let _reloading = cache.reloading.lock().await;
+        let known = cache.known();
+        if known.reload > started_before {
+            return Ok(known);
+        }
+        let reload = cache.reloads_started.fetch_add(1, Ordering::SeqCst) + 1;
+        // The version comes first: a list that is newer than its version is merely reloaded once more.
+        let version = store.version().await?;
+        let all: Vec<Subscription> = store.subscriptions().await?;
+        // A bus without durable subscriptions ignores marks.
+        let holds: bool = self.options.durable_subscriptions != Some(false);
+        let is_held =
+            |one: &&Subscription| holds && one.is_held() && own.by_id.contains_key(&one.handler);
+        let held = all.iter().filter(is_held).cloned().collect();
+        cache.hold(held, own, &self.dispatchers);
+        Ok(cache.store(reload, (version, all), own))
+    }
 }
 
 impl Subscribers {
@@ -74,33 +92,7 @@ impl Subscribers {
             .map_or(Ok(()), |text| Err(Error::configuration(text)))
     }
 
-    /// Returns subscriptions that were read from the store after this call began. `holds` is false for a bus that ignores
-    /// marks, and `dispatchers` are woken when a hold ends.
-    pub(crate) async fn reload(
-        &self,
-        store: &AnyStore,
-        own: &Handlers,
-        holds: bool,
-        dispatchers: &Watchers,
-    ) -> Result<Arc<Known>> {
-        let store = store.subscriptions();
-        let started_before = self.reloads_started.load(Ordering::SeqCst);
-        let _reloading = self.reloading.lock().await;
-        let known = self.known();
-        if known.reload > started_before {
-            return Ok(known);
-        }
-        let reload = self.reloads_started.fetch_add(1, Ordering::SeqCst) + 1;
-        // The version comes first: a list that is newer than its version is merely reloaded once more.
-        let version = store.version().await?;
-        let all: Vec<Subscription> = store.subscriptions().await?;
-        let is_held =
-            |one: &&Subscription| holds && one.is_held() && own.by_id.contains_key(&one.handler);
-        let held = all.iter().filter(is_held).cloned().collect();
-        self.hold(held, own, dispatchers);
-        Ok(self.store(reload, (version, all), own))
-    }
-
+    /// Wakes the `dispatchers` if a hold has ended.
     fn hold(&self, held: Arc<[Subscription]>, own: &Handlers, dispatchers: &Watchers) {
         let earlier: Arc<[Subscription]> = self.held.send_replace(held.clone());
         let was_asked = |one: &Subscription| {
@@ -134,12 +126,15 @@ impl Subscribers {
         (version, subscriptions): Versioned,
         own: &Handlers,
     ) -> Arc<Known> {
+        let registered = own.by_id.values().flat_map(|spec| spec.taken_names());
+        let subscribed = subscriptions
+            .iter()
+            .map(|one| (&one.event_type, &one.handler));
         let known = Arc::new(Known {
             reload,
             is_read: true,
             version,
-            published: combine(own, &subscriptions, Origin::Published),
-            received: combine(own, &subscriptions, Origin::Received),
+            takers: Takers::new(registered.chain(subscribed)),
             subscriptions,
         });
         *self.known.write().unwrap_or_else(PoisonError::into_inner) = known.clone();
@@ -155,11 +150,10 @@ impl Known {
         event_type: &EventType,
         origin: Origin,
     ) -> Arc<[HandlerId]> {
-        let combined = match origin {
-            Origin::Published => self.published.get(event_type),
-            Origin::Received => self.received.get(event_type),
-        };
-        combined.map_or_else(|| own_handlers(own, event_type, origin), Arc::clone)
+        match self.is_read {
+            true => self.takers.of(event_type, origin),
+            false => own.takers.of(event_type, origin),
+        }
     }
 
     /// The handlers that are subscribed to one of these names. Routes are left out, because a route would send a newer type that
@@ -198,33 +192,4 @@ fn question(subscription: &Subscription) -> Option<String> {
         "`{handler}` is new and runs nothing yet, because events of type `{event_type}` have had no handler since {}: run `relaybus backfill {handler}` to deliver its past events or `relaybus backfill {handler} --none` to skip them{in_code}",
         left.oldest_at
     ))
-}
-
-fn own_handlers(own: &Handlers, event_type: &EventType, origin: Origin) -> Arc<[HandlerId]> {
-    match origin {
-        Origin::Published => own.of(event_type),
-        Origin::Received => own.local_of(event_type),
-    }
-}
-
-fn combine(
-    own: &Handlers,
-    subscriptions: &[Subscription],
-    origin: Origin,
-) -> HashMap<EventType, Arc<[HandlerId]>> {
-    let mut combined: HashMap<EventType, Vec<HandlerId>> = HashMap::new();
-    for subscription in subscriptions {
-        if origin == Origin::Published || !subscription.handler.is_route() {
-            combined
-                .entry(subscription.event_type.clone())
-                .or_insert_with_key(|event_type| own_handlers(own, event_type, origin).to_vec())
-                .push(subscription.handler.clone());
-        }
-    }
-    let lists = combined.into_iter().map(|(event_type, mut handlers)| {
-        handlers.sort_unstable();
-        handlers.dedup();
-        (event_type, handlers.into())
-    });
-    lists.collect()
 }
