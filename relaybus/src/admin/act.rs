@@ -23,7 +23,7 @@ use crate::store::{DeliveryId, DeliveryStatus, PurgeRequest};
 use crate::text::ascii_json;
 
 /// How many of a requeue's deliveries are listed in its audit log entry.
-pub(super) const TRIED: usize = 10;
+const TRIED: usize = 10;
 /// The maximum number of characters stored for an actor's name or a reason.
 const MAX_TEXT_CHARS: usize = 500;
 
@@ -180,12 +180,9 @@ impl Admin {
             return Ok(NextChange::One(NOTHING));
         }
         Ok(NextChange::One(match progress.action.clone() {
-            Action::Requeue {
-                selection, spread, ..
-            } => {
+            Action::Requeue { selection, .. } => {
                 let page = self.selected(&selection, progress.place.as_deref()).await?;
-                let deliveries: Vec<Delivery> = progress.select(page);
-                requeue(progress, deliveries, spread.unwrap_or_default())
+                requeue(progress, page)
             }
             Action::Discard { selection } => {
                 let page = self.selected(&selection, progress.place.as_deref()).await?;
@@ -222,11 +219,8 @@ impl Admin {
                 let next = self.next_unsubscribe_change(progress, retired, changed);
                 return next.await;
             }
-            Action::RunRetries {
-                selection, spread, ..
-            } => {
-                let spread = spread.unwrap_or_default();
-                return self.next_run_retries(progress, &selection, spread).await;
+            Action::RunRetries { selection, .. } => {
+                return self.next_run_retries(progress, &selection).await;
             }
             Action::GiveUpRetries { selection, release } => {
                 return self
@@ -352,8 +346,9 @@ impl Progress {
         items
     }
 
-    /// Returns when the next delivery of an action that is spread over `spread` becomes due.
-    pub(super) fn next_due_time(&mut self, spread: Duration) -> Timestamp {
+    /// Returns when the next delivery of an action that is spread over time becomes due.
+    pub(super) fn next_due_time(&mut self) -> Timestamp {
+        let spread: Duration = self.action.pacing().1.unwrap_or_default();
         let (gap, now) = (spread.div_f64(self.planned.max(1) as f64), self.updated_at);
         // Keep the same rate after an interruption, instead of catching up in a burst.
         let due_at: Timestamp = self
@@ -361,15 +356,19 @@ impl Progress {
             .map_or(now, |last| last.after(gap).max(now));
         *self.last_due_at.insert(due_at)
     }
+
+    /// Lists the delivery in the audit log entry, if it is among the first.
+    pub(super) fn note_tried(&mut self, id: &DeliveryId) {
+        if self.tried.len() < TRIED {
+            self.tried.push(id.clone());
+        }
+    }
 }
 
-fn requeue(progress: &mut Progress, deliveries: Vec<Delivery>, spread: Duration) -> Change {
-    let timed = deliveries.into_iter().map(|delivery| {
-        let due_at = progress.next_due_time(spread);
-        if progress.tried.len() < TRIED {
-            progress.tried.push(delivery.id.clone());
-        }
-        (delivery, due_at)
+fn requeue(progress: &mut Progress, page: Page<Delivery>) -> Change {
+    let timed = progress.select(page).into_iter().map(|delivery| {
+        progress.note_tried(&delivery.id);
+        (delivery, progress.next_due_time())
     });
     Change::Requeue(timed.collect())
 }

@@ -324,6 +324,16 @@ impl Action {
         self
     }
 
+    /// The `first` and the `spread` of an action that has them.
+    pub(super) fn pacing(&self) -> (Option<u64>, Option<Duration>) {
+        match *self {
+            Self::Requeue { first, spread, .. } | Self::RunRetries { first, spread, .. } => {
+                (first, spread)
+            }
+            _ => (None, None),
+        }
+    }
+
     /// Returns a short label for the action, such as `Requeue` or `Run now`.
     #[must_use]
     pub fn verb(&self) -> &'static str {
@@ -357,23 +367,10 @@ impl Action {
         let name = name.replace("-again", " --again");
         let command = Command::new(&name);
         let command = match self {
-            Self::Requeue {
-                selection,
-                first,
-                spread,
-            } => selection
-                .command(&name)
-                .option("first", *first)
-                .option("spread", written(spread)),
-            Self::Discard { selection } => selection.command(&name),
-            Self::RunRetries {
-                selection,
-                first,
-                spread,
-            } => selection
-                .command(&name)
-                .option("first", *first)
-                .option("spread", written(spread)),
+            Self::Requeue { selection, .. } | Self::Discard { selection } => {
+                selection.command(&name)
+            }
+            Self::RunRetries { selection, .. } => selection.command(&name),
             Self::GiveUpRetries { selection, release } => {
                 selection.command(&name).flag("release", *release)
             }
@@ -416,7 +413,9 @@ impl Action {
             }
             Self::CancelTimer { name } => Command::new("timers cancel").argument(name),
         };
-        command.0
+        let (first, spread) = self.pacing();
+        let command = command.option("first", first);
+        command.option("spread", written(&spread)).0
     }
 }
 

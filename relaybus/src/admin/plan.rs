@@ -71,14 +71,29 @@ impl Plan {
         }
     }
 
-    /// Sets and returns the count of an action that is limited to the `first` of `all` items, and begins the summary.
-    pub(super) fn count_first(&mut self, first: Option<u64>, all: u64) -> u64 {
+    /// Sets and returns the count of an action that is limited to the first of `all` items, and begins the summary.
+    pub(super) fn count_first(&mut self, all: u64) -> u64 {
+        let first: Option<u64> = self.action.pacing().0;
         let count: u64 = first.map_or(all, |first| first.min(all));
         self.count = Some(Count::Exact(count));
         if count < all {
             self.summary = format!("The first {} of ", number(count));
         }
         count
+    }
+
+    /// Describes the rate at which the counted deliveries become due, unless they all do so at once.
+    pub(super) fn pace(&self) -> Option<String> {
+        let count: u64 = self.count.map_or(0, Count::number);
+        let spread: Duration = self.action.pacing().1.unwrap_or_default();
+        if spread.is_zero() || count <= 1 {
+            return None;
+        }
+        let pace: String = match count as f64 / spread.as_secs_f64() {
+            rate @ 1.0.. => format!("{} per second", number(rate.round() as u64)),
+            _ => format!("one every {}", span(spread.div_f64(count as f64))),
+        };
+        Some(format!("{pace} for {}", span(spread)))
     }
 
     pub(super) fn has_nothing_to_do(&mut self, why: impl Into<String>) {
@@ -115,50 +130,32 @@ impl Admin {
             return Err(refusal);
         }
         let id = format!("{:032x}", Chance::default().bits());
-        self.describe(Plan::new(id, at, action)).await
+        let mut plan = Plan::new(id, at, action);
+        self.describe(&mut plan).await?;
+        self.warn_of_crashes(&mut plan).await?;
+        Ok(plan)
     }
 
-    async fn describe(&self, mut plan: Plan) -> Result<Plan> {
-        let (action, at) = (plan.action.clone(), plan.at);
-        match &action {
-            Action::Requeue {
-                selection,
-                first,
-                spread,
-            } => {
-                self.plan_requeue(&mut plan, selection, *first, *spread)
-                    .await?
-            }
-            Action::Discard { selection } => self.plan_discard(&mut plan, selection).await?,
-            Action::RunRetries {
-                selection,
-                first,
-                spread,
-            } => {
-                self.plan_run_retries(&mut plan, selection, *first, *spread)
-                    .await?
-            }
+    async fn describe(&self, plan: &mut Plan) -> Result {
+        match &plan.action.clone() {
+            Action::Requeue { selection, .. } => self.plan_requeue(plan, selection).await,
+            Action::Discard { selection } => self.plan_discard(plan, selection).await,
+            Action::RunRetries { selection, .. } => self.plan_run_retries(plan, selection).await,
             Action::GiveUpRetries { selection, release } => {
-                self.plan_give_up_retries(&mut plan, selection, *release)
-                    .await?
+                self.plan_give_up_retries(plan, selection, *release).await
             }
             Action::RunNow { delivery }
             | Action::GiveUp { delivery, .. }
-            | Action::Deliver { delivery } => {
-                self.plan_one(&mut plan, delivery).await?;
-            }
-            Action::DeliverAgain { delivery } => {
-                self.plan_deliver_again(&mut plan, delivery).await?
-            }
-            Action::Pause(target) | Action::Resume(target) => {
-                self.plan_pause(&mut plan, target).await?
-            }
-            Action::HandOver { from, to } => self.plan_hand_over(&mut plan, from, to).await?,
-            Action::EndSession { session } => self.plan_end(&mut plan, session).await?,
+            | Action::Deliver { delivery } => self.plan_one(plan, delivery).await,
+            Action::DeliverAgain { delivery } => self.plan_deliver_again(plan, delivery).await,
+            Action::Pause(target) | Action::Resume(target) => self.plan_pause(plan, target).await,
+            Action::HandOver { from, to } => self.plan_hand_over(plan, from, to).await,
+            Action::EndSession { session } => self.plan_end(plan, session).await,
             Action::Purge { completed, dead } => {
-                let letters = self.count_purged(*dead, at).await?;
-                plan_purge(&mut plan, *completed, *dead, letters);
-                warn_of_slack(&mut plan, *completed, self.store().purge_slack());
+                let letters = self.count_purged(*dead, plan.at).await?;
+                plan_purge(plan, *completed, *dead, letters);
+                warn_of_slack(plan, *completed, self.store().purge_slack());
+                Ok(())
             }
             Action::Unsubscribe {
                 handler,
@@ -170,54 +167,45 @@ impl Admin {
                     event_type: event_type.as_ref(),
                     discard: *discard,
                 };
-                self.plan_unsubscribe(&mut plan, retired).await?;
+                self.plan_unsubscribe(plan, retired).await
             }
-            Action::ClearRetention { setting } => {
-                self.plan_clear_retention(&mut plan, setting).await?;
-            }
-            Action::EraseKey { .. } => self.plan_erase(&mut plan).await?,
-            Action::CancelTimer { name } => self.plan_cancel_timer(&mut plan, name).await?,
-            Action::SkipBackfill { handler } => self.plan_skip_backfill(&mut plan, handler).await?,
-            Action::Backfill { handler, since } => {
-                self.plan_backfill(&mut plan, handler, *since).await?
-            }
+            Action::ClearRetention { setting } => self.plan_clear_retention(plan, setting).await,
+            Action::EraseKey { .. } => self.plan_erase(plan).await,
+            Action::CancelTimer { name } => self.plan_cancel_timer(plan, name).await,
+            Action::SkipBackfill { handler } => self.plan_skip_backfill(plan, handler).await,
+            Action::Backfill { handler, since } => self.plan_backfill(plan, handler, *since).await,
             Action::BackfillAgain { handler, since } => {
-                self.plan_backfill_again(&mut plan, handler, *since).await?
+                self.plan_backfill_again(plan, handler, *since).await
             }
         }
-        self.warn_of_crashes(&mut plan).await?;
-        Ok(plan)
     }
 
-    async fn plan_requeue(
-        &self,
-        plan: &mut Plan,
-        selection: &DeadLetters,
-        first: Option<u64>,
-        spread: Option<Duration>,
-    ) -> Result {
-        let count = self.plan_selection(plan, selection, first).await?;
-        plan_spread(plan, count, spread.unwrap_or_default());
+    async fn plan_requeue(&self, plan: &mut Plan, selection: &DeadLetters) -> Result {
+        let count = self.plan_selection(plan, selection).await?;
+        if let Some(pace) = plan.pace() {
+            plan.notes.push(pace);
+            plan.warnings.push(
+                "Newer events with the same keys wait until the requeued deliveries have run"
+                    .into(),
+            );
+        }
+        plan.notes
+            .push("events with the same key run in order".into());
         self.warn_of_erased(plan, selection, count).await?;
         self.warn_of_overtaking(plan, selection, count).await?;
         self.warn_of_standstill(plan, &selection.handler).await
     }
 
     async fn plan_discard(&self, plan: &mut Plan, selection: &DeadLetters) -> Result {
-        plan.deletes = self.plan_selection(plan, selection, None).await?;
+        plan.deletes = self.plan_selection(plan, selection).await?;
         plan.warnings
             .push("These dead letters will be deleted permanently and never handled".into());
         self.warn_of_released_keys(plan, selection).await
     }
 
-    async fn plan_selection(
-        &self,
-        plan: &mut Plan,
-        selection: &DeadLetters,
-        first: Option<u64>,
-    ) -> Result<u64> {
+    async fn plan_selection(&self, plan: &mut Plan, selection: &DeadLetters) -> Result<u64> {
         let all = self.count_selected(selection).await?;
-        let count: u64 = plan.count_first(first, all);
+        let count: u64 = plan.count_first(all);
         let letters = counted(Count::Exact(all), "dead letter", "dead letters");
         plan.summary += &format!("{letters} of {}", selection.handler);
         if selection.error.is_some() {
@@ -401,29 +389,6 @@ impl Admin {
         }
         Ok(())
     }
-}
-
-/// Describes the rate at which `count` deliveries become due, unless they all do so at once.
-pub(super) fn pace(count: u64, spread: Duration) -> Option<String> {
-    if spread.is_zero() || count <= 1 {
-        return None;
-    }
-    let pace: String = match count as f64 / spread.as_secs_f64() {
-        rate @ 1.0.. => format!("{} per second", number(rate.round() as u64)),
-        _ => format!("one every {}", span(spread.div_f64(count as f64))),
-    };
-    Some(format!("{pace} for {}", span(spread)))
-}
-
-fn plan_spread(plan: &mut Plan, count: u64, spread: Duration) {
-    if let Some(pace) = pace(count, spread) {
-        plan.notes.push(pace);
-        plan.warnings.push(
-            "Newer events with the same keys wait until the requeued deliveries have run".into(),
-        );
-    }
-    plan.notes
-        .push("events with the same key run in order".into());
 }
 
 fn plan_purge(plan: &mut Plan, completed: Option<Duration>, dead: Option<Duration>, letters: u64) {

@@ -18,14 +18,10 @@ impl Admin {
     /// may be outdated or constructed manually.
     pub(crate) async fn refusal(&self, action: &Action) -> Result<Option<Error>> {
         let refusal = match action {
-            Action::Requeue {
-                spread: Some(spread),
-                ..
-            }
-            | Action::RunRetries { spread: Some(spread), .. } if *spread > MAX_SPREAD => {
+            _ if let (_, Some(spread)) = action.pacing() && spread > MAX_SPREAD => {
                 format!(
                     "cannot spread deliveries over `{}`, which is too long: choose 30 days or less",
-                    span(*spread)
+                    span(spread)
                 )
             }
             // An unset variable in a script must not select everything.

@@ -1,14 +1,11 @@
 //! Plans and applies the actions on many of a handler's retries.
 
-use std::time::Duration;
-
-use super::act::TRIED;
 use super::deliveries::Deliveries;
 use super::filters::{Retries, filter_of};
 use super::give_up::Parking;
 use super::handle::Admin;
 use super::next_change::NextChange;
-use super::plan::{Plan, pace};
+use super::plan::Plan;
 use super::records::Progress;
 use super::words::counted;
 use crate::clock::Timestamp;
@@ -61,10 +58,10 @@ impl Admin {
         &self,
         plan: &mut Plan,
         selection: &Retries,
-        first: Option<u64>,
         due_after: Option<Timestamp>,
         visit: &mut (dyn FnMut(&Delivery) + Send),
     ) -> Result {
+        let first: Option<u64> = plan.action.pacing().0;
         let (mut all, mut after): (u64, Option<String>) = (0, None);
         loop {
             let page: Page<Delivery> = self
@@ -77,7 +74,7 @@ impl Admin {
                 break;
             }
         }
-        plan.count_first(first, all);
+        plan.count_first(all);
         let found: Count = after.map_or(Count::Exact(all), |_| Count::AtLeast(all));
         let retries: String = counted(found, "retry", "retries");
         plan.summary += &format!("{retries} of {}", selection.handler);
@@ -89,21 +86,13 @@ impl Admin {
         Ok(())
     }
 
-    pub(super) async fn plan_run_retries(
-        &self,
-        plan: &mut Plan,
-        selection: &Retries,
-        first: Option<u64>,
-        spread: Option<Duration>,
-    ) -> Result {
-        self.plan_retries(plan, selection, first, Some(plan.at), &mut |_| {})
+    pub(super) async fn plan_run_retries(&self, plan: &mut Plan, selection: &Retries) -> Result {
+        self.plan_retries(plan, selection, Some(plan.at), &mut |_| {})
             .await?;
-        let count: u64 = plan.count.map_or(0, Count::number);
-        plan.notes
-            .push(match pace(count, spread.unwrap_or_default()) {
-                Some(pace) => format!("{pace}, but no retry is postponed"),
-                None => "the retries become due now".into(),
-            });
+        plan.notes.push(match plan.pace() {
+            Some(pace) => format!("{pace}, but no retry is postponed"),
+            None => "the retries become due now".into(),
+        });
         plan.notes
             .push("a retry that fails again uses up an attempt".into());
         self.warn_of_standstill(plan, &selection.handler).await
@@ -121,8 +110,7 @@ impl Admin {
             true => parked += 1,
             false => released += u64::from(one.key.is_some()),
         };
-        self.plan_retries(plan, selection, None, None, &mut count)
-            .await?;
+        self.plan_retries(plan, selection, None, &mut count).await?;
         plan.notes
             .push("the deliveries become dead letters, which you can requeue later".into());
         for (count, effect) in [
@@ -154,21 +142,18 @@ impl Admin {
         &self,
         progress: &mut Progress,
         selection: &Retries,
-        spread: Duration,
     ) -> Result<NextChange> {
         let now: Timestamp = progress.updated_at;
         let mut changes: Vec<(Change, Timestamp)> = Vec::new();
         for retry in self.next_retries(progress, selection, Some(now)).await? {
             let last_due_at: Option<Timestamp> = progress.last_due_at;
-            let due_at: Timestamp = progress.next_due_time(spread);
+            let due_at: Timestamp = progress.next_due_time();
             if retry.due_at <= due_at {
                 // It is due sooner anyway, so the next retry gets this time.
                 progress.last_due_at = last_due_at;
                 continue;
             }
-            if progress.tried.len() < TRIED {
-                progress.tried.push(retry.id.clone());
-            }
+            progress.note_tried(&retry.id);
             changes.push((Change::RunNow(Box::new(retry)), due_at));
         }
         Ok(NextChange::Each(changes))
