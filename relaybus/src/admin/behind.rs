@@ -1,7 +1,7 @@
 //! Decides whether a handler is falling behind although a paused key or a tenant's rate limit explains a part of its
 //! backlog.
 
-use super::deliveries::waited;
+use super::deliveries::{event_ids, waited};
 use super::handle::Admin;
 use super::handlers::{HandlerState, HandlerView, STALE, Scene};
 use super::workers::claiming;
@@ -24,7 +24,7 @@ impl Admin {
         }
         let handler: &HandlerId = &view.queue.handler;
         let listing: Listing = Listing::Unfinished(handler.clone());
-        let mut stale: Vec<Delivery> = self.store().page(&listing, None, SAMPLE).await?.items;
+        let mut stale: Vec<Delivery> = self.first_of(listing, SAMPLE).await?;
         stale.retain(|one| scene.now.since(one.due_at) > STALE);
         // Held deliveries can fill the sample. They use no slots, so full workers then indicate other waiting work.
         if stale.len() == SAMPLE && is_saturated(handler, scene) {
@@ -39,7 +39,7 @@ impl Admin {
         if stale.is_empty() || view.rate_limits.is_empty() {
             return Ok(!stale.is_empty());
         }
-        let ids: Vec<EventId> = stale.iter().map(|one| one.id.event_id().clone()).collect();
+        let ids: Vec<EventId> = event_ids(&stale);
         let mut is_unlimited = false;
         each_event(self.store(), &ids, |event| {
             let tenant = Scheduling::of(&event.envelope.headers).tenant;

@@ -327,10 +327,7 @@ impl Admin {
     /// # Cancel safety
     /// This method only reads from the store, so it is safe to cancel.
     pub async fn with_events(&self, deliveries: &[Delivery]) -> Result<Vec<WithEvent>> {
-        let ids: Vec<_> = deliveries
-            .iter()
-            .map(|one| one.id.event_id().clone())
-            .collect();
+        let ids: Vec<EventId> = event_ids(deliveries);
         let events = self.events(&ids).await?;
         let both = deliveries.iter().zip(ids).map(|(delivery, id)| WithEvent {
             delivery: delivery.clone(),
@@ -370,11 +367,7 @@ impl Admin {
     pub(super) async fn refresh_removals(&self, mut views: Vec<&mut EventView>) -> Result {
         for views in views.chunks_mut(EVENTS_AT_ONCE) {
             let ids = Vec::from_iter(views.iter().map(|view| view.id.clone()));
-            let stored = self
-                .store()
-                .events(EventSearch::Ids(&ids), MAX_PAGE)
-                .await?
-                .items;
+            let stored = self.stored(&ids, MAX_PAGE).await?;
             for view in views {
                 if let Some(event) = stored.iter().find(|one| one.envelope.id == view.id) {
                     view.removed = removed(event);
@@ -382,6 +375,20 @@ impl Admin {
             }
         }
         Ok(())
+    }
+
+    /// Returns up to `limit` deliveries from the start of a listing, without redaction.
+    pub(super) async fn first_of(&self, listing: Listing, limit: usize) -> Result<Vec<Delivery>> {
+        Ok(self.store().page(&listing, None, limit).await?.items)
+    }
+
+    /// Returns the stored events among `ids`. `limit` decides which bodies the store leaves out.
+    pub(super) async fn stored(&self, ids: &[EventId], limit: usize) -> Result<Vec<StoredEvent>> {
+        if ids.is_empty() {
+            return Ok(Vec::new());
+        }
+        let page = self.store().events(EventSearch::Ids(ids), limit).await?;
+        Ok(page.items)
     }
 
     /// Returns an unfinished or dead delivery, without redaction.
@@ -433,6 +440,16 @@ impl Admin {
             }
         }
     }
+}
+
+pub(super) fn event_ids<'a>(deliveries: impl IntoIterator<Item = &'a Delivery>) -> Vec<EventId> {
+    Vec::from_iter(deliveries.into_iter().map(|one| one.id.event_id().clone()))
+}
+
+/// The ids of an event's deliveries to `handlers`.
+pub(super) fn delivery_ids(event: &EventId, handlers: &[HandlerId]) -> Vec<DeliveryId> {
+    let id = |handler| DeliveryId::new(handler, event.clone());
+    handlers.iter().cloned().map(id).collect()
 }
 
 /// How long a delivery has been due.

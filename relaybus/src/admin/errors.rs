@@ -120,10 +120,7 @@ impl Admin {
     /// Completes the count of a group that was cut short.
     async fn fully_counted(&self, mut group: DeadGroup, now: Timestamp) -> Result<DeadGroup> {
         if matches!(group.count, Count::AtLeast(GLANCE | CLOSER_LOOK)) {
-            let range = DeadLetters::of(group.handler.clone())
-                .error(group.error_id)
-                .until(now.max(group.last_at))
-                .range();
+            let range = letters_of(&group).until(now.max(group.last_at)).range();
             group.count = self.store().count_dead(&range, self.counting).await?;
         }
         Ok(group)
@@ -180,13 +177,13 @@ impl Admin {
 
     /// Reads the newest dead letters of a group.
     async fn with_latest(&self, group: DeadGroup) -> Result<(DeadGroup, Vec<Delivery>)> {
-        let store = self.store();
-        let range = DeadLetters::of(group.handler.clone())
-            .error(group.error_id)
-            .range();
-        let latest = store.page(&Listing::Dead(range), None, LATEST).await?;
-        Ok((group, latest.items))
+        let listing = Listing::Dead(letters_of(&group).range());
+        Ok((group, self.first_of(listing, LATEST).await?))
     }
+}
+
+fn letters_of(group: &DeadGroup) -> DeadLetters {
+    DeadLetters::of(group.handler.clone()).error(group.error_id)
 }
 
 /// Returns the error pattern of a delivery that has already been redacted.

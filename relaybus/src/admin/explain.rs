@@ -248,7 +248,7 @@ impl Admin {
         let mut why = facts.why(delivery, event);
         if let Why::Busy { ahead, .. } = &mut why {
             let line = Listing::Unfinished(delivery.id.handler().clone());
-            let line = self.store().page(&line, None, AHEAD).await?.items;
+            let line = self.first_of(line, AHEAD).await?;
             let before = line.iter().take_while(|one| one.id != delivery.id);
             let found = before
                 .clone()

@@ -2,13 +2,13 @@
 
 use std::collections::VecDeque;
 
-use super::deliveries::{Deliveries, WithEvent};
+use super::deliveries::{Deliveries, WithEvent, event_ids};
 use super::filters::has_message;
 use super::handle::Admin;
 use crate::error::Result;
 use crate::event::EventId;
 use crate::store::operate::bodies::{BYTES_AT_ONCE, body_bytes, with_body};
-use crate::store::operate::{Delivery, EventSearch, StoredEvent};
+use crate::store::operate::{Delivery, StoredEvent};
 
 /// How many deliveries are listed at a time, without their payloads.
 const PAGE: usize = 200;
@@ -58,21 +58,12 @@ impl Export {
             (self.listed, query.after) = (page.items.into(), page.next);
             self.query.take_if(|query| query.after.is_none());
         }
-        let ids: Vec<EventId> = self
-            .listed
-            .iter()
-            .take(BATCH)
-            .map(|one| one.id.event_id().clone())
-            .collect();
-        if ids.is_empty() {
-            return Ok(Some(Vec::new()));
-        }
-        let store = admin.store();
-        let events: Vec<StoredEvent> = store.events(EventSearch::Ids(&ids), ids.len()).await?.items;
+        let ids: Vec<EventId> = event_ids(self.listed.iter().take(BATCH));
+        let events: Vec<StoredEvent> = admin.stored(&ids, ids.len()).await?;
         let (mut batch, mut taken, mut bytes) = (Vec::new(), 0, 0);
         while taken < ids.len() && bytes < BYTES_AT_ONCE {
             let event = match events.iter().find(|event| event.envelope.id == ids[taken]) {
-                Some(event) => with_body(store, event.clone()).await?,
+                Some(event) => with_body(admin.store(), event.clone()).await?,
                 None => None,
             };
             let mut delivery: Delivery = self.listed[taken].clone();

@@ -5,10 +5,9 @@ use std::time::Duration;
 
 use serde::Serialize;
 
-use super::deliveries::{Deliveries, EventView};
+use super::deliveries::{Deliveries, EventView, delivery_ids};
 use super::handle::Admin;
 use super::names::{is_uuid, nearest, pasted, spellings};
-use super::selection::BATCH;
 use crate::clock::Timestamp;
 use crate::error::Result;
 use crate::event::{EventId, OrderingKey};
@@ -224,23 +223,15 @@ impl Admin {
         &self,
         events: &mut [EventView],
     ) -> Result<BTreeMap<DeliveryId, DeliveryStatus>> {
-        let ids_of = |event: &EventView| {
-            let id = |handler| DeliveryId::new(handler, event.id.clone());
-            Vec::from_iter(event.handlers.iter().cloned().map(id))
-        };
-        let mut present: Vec<Delivery> = Vec::new();
-        for ids in Vec::from_iter(events.iter().flat_map(ids_of)).chunks(BATCH) {
-            present.extend(self.store().locate_deliveries(ids).await?);
-        }
+        let ids_of = |event: &EventView| delivery_ids(&event.id, &event.handlers);
+        let ids: Vec<DeliveryId> = events.iter().flat_map(ids_of).collect();
+        let present: Vec<Delivery> = self.locate_all(&ids).await?;
         self.refresh_removals(events.iter_mut().collect()).await?;
         let mut statuses: BTreeMap<DeliveryId, DeliveryStatus> = BTreeMap::new();
         for event in events {
             for id in ids_of(event) {
-                statuses.extend(
-                    event
-                        .status_of(id.handler(), &present)
-                        .map(|status| (id, status)),
-                );
+                let status: Option<DeliveryStatus> = event.status_of(id.handler(), &present);
+                statuses.extend(status.map(|status| (id, status)));
             }
         }
         Ok(statuses)
@@ -285,20 +276,15 @@ impl Admin {
         let (store, Ok(id)) = (self.store(), EventId::new(text)) else {
             return Ok(Vec::new());
         };
-        let mut exact = store.events(EventSearch::Ids(&[id]), 1).await?.items;
-        if !exact.is_empty() {
-            let aliases = format!("{text}@");
-            exact.extend(
-                store
-                    .events(EventSearch::Prefix(&aliases), ENOUGH)
-                    .await?
-                    .items,
-            );
-        }
-        if !exact.is_empty() || text.len() < SHORTEST_PREFIX {
-            return Ok(exact);
-        }
-        Ok(store.events(EventSearch::Prefix(text), ENOUGH).await?.items)
+        let mut found: Vec<StoredEvent> = self.stored(&[id], 1).await?;
+        let prefix: String = match found.is_empty() {
+            false => format!("{text}@"),
+            true if text.len() < SHORTEST_PREFIX => return Ok(found),
+            true => text.to_owned(),
+        };
+        let more: Page<StoredEvent> = store.events(EventSearch::Prefix(&prefix), ENOUGH).await?;
+        found.extend(more.items);
+        Ok(found)
     }
 
     async fn summary_of(&self, stored: &StoredEvent) -> Result<Option<EventView>> {

@@ -3,11 +3,12 @@
 //! No store has an index of events by key, because every publish would pay for it. A store examines a *window* of
 //! [`KEY_WINDOW`] events per call on its server, and stops early once it has a page of matches.
 
+use super::deliveries::delivery_ids;
 use super::handle::Admin;
 use crate::error::Result;
 use crate::event::OrderingKey;
 use crate::store::DeliveryId;
-use crate::store::operate::{Delivery, EventSearch, KEY_MATCHES, KEY_WINDOW, Page, StoredEvent};
+use crate::store::operate::{Delivery, KEY_MATCHES, KEY_WINDOW, Page, StoredEvent};
 
 /// Some events of a key.
 pub(super) struct KeyPage {
@@ -20,16 +21,9 @@ pub(super) struct KeyPage {
 
 impl Admin {
     pub(super) async fn key_page(&self, key: &OrderingKey, after: Option<&str>) -> Result<KeyPage> {
-        let store = self.store();
-        let Page { items: ids, next } = store.ids_of_key(key, after).await?;
-        let mut events: Vec<StoredEvent> = Vec::new();
-        if !ids.is_empty() {
-            events = store
-                .events(EventSearch::Ids(&ids), KEY_MATCHES)
-                .await?
-                .items;
-            events.sort_by_cached_key(|event| ids.iter().position(|id| *id == event.envelope.id));
-        }
+        let Page { items: ids, next } = self.store().ids_of_key(key, after).await?;
+        let mut events: Vec<StoredEvent> = self.stored(&ids, KEY_MATCHES).await?;
+        events.sort_by_cached_key(|event| ids.iter().position(|id| *id == event.envelope.id));
         let is_whole: bool = next.is_some() && ids.len() < KEY_MATCHES;
         let scanned: u64 = if is_whole { KEY_WINDOW } else { ids.len() } as u64;
         Ok(KeyPage {
@@ -41,11 +35,13 @@ impl Admin {
 
     /// The unfinished and dead deliveries of these events, without redaction.
     pub(super) async fn deliveries_of(&self, events: &[StoredEvent]) -> Result<Vec<Delivery>> {
-        let of_event = |event: &StoredEvent| {
-            let id = |handler| DeliveryId::new(handler, event.envelope.id.clone());
-            Vec::from_iter(event.handlers.iter().cloned().map(id))
-        };
+        let of_event = |event: &StoredEvent| delivery_ids(&event.envelope.id, &event.handlers);
         let ids: Vec<DeliveryId> = events.iter().flat_map(of_event).collect();
+        self.locate_all(&ids).await
+    }
+
+    /// The unfinished and dead deliveries of the events that `ids` name, without redaction.
+    pub(super) async fn locate_all(&self, ids: &[DeliveryId]) -> Result<Vec<Delivery>> {
         let mut found: Vec<Delivery> = Vec::new();
         for ids in ids.chunks(super::selection::BATCH) {
             found.extend(self.store().locate_deliveries(ids).await?);

@@ -115,7 +115,7 @@ impl Admin {
         pauses: &[Pause],
         limit: usize,
     ) -> Result<Vec<HeldKey>> {
-        let (store, now) = (self.store(), self.now().await?);
+        let now: Timestamp = self.now().await?;
         let is_asked = |id: &HandlerId| handler.is_none_or(|handler| handler == id);
         let mut all: Vec<HeldKey> = self.hung_keys(handler, limit).await?;
         let paused = pauses
@@ -126,10 +126,10 @@ impl Admin {
         });
         let mut firsts: Vec<Delivery> = Vec::new();
         for listing in Vec::from_iter(listings.take(COMPARED)) {
-            firsts.extend(store.page(&listing, None, 1).await?.items);
+            firsts.extend(self.first_of(listing, 1).await?);
         }
         all.extend(self.held_by(firsts).await?);
-        for queue in store.queues(Counting::Any, now).await? {
+        for queue in self.store().queues(Counting::Any, now).await? {
             if is_asked(&queue.handler) {
                 all.extend(self.held_by(self.heads_not_due(&queue, now).await?).await?);
             }
@@ -145,8 +145,8 @@ impl Admin {
         if queue.waiting.is_zero() || queue.later.is_zero() {
             return Ok(Vec::new());
         }
-        let (store, listing) = (self.store(), Listing::Unfinished(queue.handler.clone()));
-        let mut sample: Vec<Delivery> = store.page(&listing, None, COMPARED).await?.items;
+        let listing = Listing::Unfinished(queue.handler.clone());
+        let mut sample: Vec<Delivery> = self.first_of(listing, COMPARED).await?;
         let mut keys: HashSet<OrderingKey> = HashSet::new();
         sample
             .retain(|one| one.attempts == 0 && one.key.clone().is_some_and(|key| keys.insert(key)));
@@ -154,7 +154,7 @@ impl Admin {
         sample.sort_by_key(|one| one.due_at <= now);
         sample.truncate(WORST);
         let mut heads: Vec<Delivery> = Vec::new();
-        for chain in store.chains(&sample).await? {
+        for chain in self.store().chains(&sample).await? {
             let head = chain.filter(|chain| !(chain.ahead + chain.behind).is_zero());
             heads.extend(head.map(|chain| chain.first));
         }
@@ -186,14 +186,9 @@ impl Admin {
 
     /// Returns the key of a running delivery, if events are waiting behind it.
     pub(super) async fn held_by_run(&self, id: &DeliveryId) -> Result<Option<HeldKey>> {
-        let located = self.store().locate(id.event_id()).await?;
-        let mut running: Vec<Delivery> = located.map(|found| found.deliveries).unwrap_or_default();
-        running.retain(|one| one.id == *id && one.session.is_some());
-        Ok(self
-            .held_by(running)
-            .await?
-            .pop()
-            .filter(|held| !held.behind.is_zero()))
+        let running = self.located(id).await?.filter(|one| one.session.is_some());
+        let held: Option<HeldKey> = self.held_by(Vec::from_iter(running)).await?.pop();
+        Ok(held.filter(|held| !held.behind.is_zero()))
     }
 
     /// Returns a page of parked dead letters. The last page continues with the failing deliveries.
@@ -216,16 +211,16 @@ impl Admin {
     /// Returns some of a handler's keys that are parked or not due, and the blocked keys that have failed most often.
     /// These are rarely the next ones due.
     pub(super) async fn worst_keys(&self, queue: &Queue, now: Timestamp) -> Result<Vec<HeldKey>> {
-        let (store, mut blocking) = (self.store(), Vec::new());
+        let mut blocking: Vec<Delivery> = Vec::new();
         if !queue.waiting.is_zero() {
             let listing = Listing::Failing(queue.handler.clone());
-            blocking = store.page(&listing, None, COMPARED).await?.items;
+            blocking = self.first_of(listing, COMPARED).await?;
             blocking.sort_by_key(|first| (Reverse(first.attempts), first.stored_at));
             blocking.truncate(WORST);
         }
         if !queue.dead.is_zero() {
             let listing = Listing::Parked(queue.handler.clone());
-            blocking.extend(store.page(&listing, None, WORST).await?.items);
+            blocking.extend(self.first_of(listing, WORST).await?);
         }
         blocking.extend(self.heads_not_due(queue, now).await?);
         self.held_by(blocking).await

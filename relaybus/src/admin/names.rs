@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use super::deliveries::delivery_ids;
 use super::find::ENOUGH;
 use super::handle::Admin;
 use super::workers::Worker;
@@ -189,11 +190,7 @@ impl Admin {
             return Ok(None);
         };
         let id: &EventId = &event.envelope.id;
-        let mut all: Vec<DeliveryId> = event
-            .handlers
-            .iter()
-            .map(|handler| DeliveryId::new(handler.clone(), id.clone()))
-            .collect();
+        let mut all: Vec<DeliveryId> = delivery_ids(id, &event.handlers);
         all.sort();
         match (deliveries.as_slice(), all.as_slice()) {
             ([only], _) => Ok(Some(only.id.clone())),

@@ -209,11 +209,7 @@ impl Admin {
         let letters = counted(Count::Exact(all), "dead letter", "dead letters");
         plan.summary += &format!("{letters} of {}", selection.handler);
         if selection.error.is_some() {
-            let mut newest = self
-                .store()
-                .page(&Listing::Dead(selection.range()), None, 1)
-                .await?
-                .items;
+            let mut newest = self.first_of(Listing::Dead(selection.range()), 1).await?;
             self.redact(&mut newest).await?;
             plan.summary.extend(
                 newest

@@ -19,7 +19,7 @@ impl Admin {
         let (until, mut count) = (now.before(age).max(Timestamp::EPOCH), 0);
         for handler in self.handlers_with_deliveries().await? {
             let parked = Listing::Parked(handler.clone());
-            let parks = !self.store().page(&parked, None, 1).await?.items.is_empty();
+            let parks = !self.first_of(parked, 1).await?.is_empty();
             let selection = DeadLetters::of(handler).until(until);
             count += if parks {
                 self.count_where(&selection, |letter| !letter.is_parked)

@@ -3,6 +3,7 @@
 use std::collections::HashSet;
 
 use super::action::{Action, DeadLetters};
+use super::deliveries::event_ids;
 use super::handle::Admin;
 use super::plan::Plan;
 use super::problems::has_crashed_workers;
@@ -12,10 +13,8 @@ use crate::error::Result;
 use crate::event::EventId;
 use crate::handler_id::HandlerId;
 use crate::store::operate::bodies::EVENTS_AT_ONCE;
-use crate::store::operate::{
-    COUNTED, Delivery, EventSearch, Listing, Page, PauseTarget, StoredEvent,
-};
-use crate::store::{DEFAULT_PAGE, is_erased};
+use crate::store::operate::{COUNTED, Delivery, Listing, Page, PauseTarget, StoredEvent};
+use crate::store::{DEFAULT_PAGE, DeliveryId, is_erased};
 
 impl Admin {
     pub(crate) async fn warn_of_standstill(&self, plan: &mut Plan, handler: &HandlerId) -> Result {
@@ -36,7 +35,7 @@ impl Admin {
             return Ok(());
         };
         let listing = Listing::Key(target.handler.clone(), key.clone());
-        if self.store().page(&listing, None, 1).await?.items.is_empty() {
+        if self.first_of(listing, 1).await?.is_empty() {
             plan.warnings.push(
                 "No delivery with exactly this key is pending at the moment: check its spelling"
                     .into(),
@@ -63,25 +62,22 @@ impl Admin {
 
     /// A poison message that is requeued, resumed or run early crashes another worker. Only the first page is checked.
     pub(super) async fn warn_of_crashes(&self, plan: &mut Plan) -> Result {
-        let page: Page<Delivery> = match &plan.action {
-            Action::Requeue { selection, .. } => self.selected(selection, None).await?,
+        let found: Vec<Delivery> = match &plan.action {
+            Action::Requeue { selection, .. } => self.selected(selection, None).await?.items,
             Action::Resume(PauseTarget { handler, key }) => {
                 let listing: Listing = match key {
                     Some(key) => Listing::Key(handler.clone(), key.clone()),
                     None => Listing::Unfinished(handler.clone()),
                 };
-                self.store().page(&listing, None, DEFAULT_PAGE).await?
+                self.first_of(listing, DEFAULT_PAGE).await?
             }
             Action::RunNow { delivery } => {
-                let items = self
-                    .store()
-                    .locate_deliveries(std::slice::from_ref(delivery))
-                    .await?;
-                Page { items, next: None }
+                let ids: &[DeliveryId] = std::slice::from_ref(delivery);
+                self.store().locate_deliveries(ids).await?
             }
             _ => return Ok(()),
         };
-        plan.warnings.extend(page.items.into_iter().find(has_crashed_workers).map(|one| {
+        plan.warnings.extend(found.into_iter().find(has_crashed_workers).map(|one| {
             format!("Workers crashed while they ran {}: unless the cause is fixed, it may crash a worker again", one.id)
         }));
         Ok(())
@@ -146,7 +142,7 @@ impl Admin {
         let (mut ids, mut after): (Vec<EventId>, Option<String>) = (Vec::new(), None);
         while ids.len() < most {
             let page: Page<Delivery> = self.selected(selection, after.as_deref()).await?;
-            ids.extend(page.items.iter().map(|one| one.id.event_id().clone()));
+            ids.extend(event_ids(&page.items));
             let Some(next) = page.next else { break };
             after = Some(next);
         }
@@ -231,8 +227,8 @@ impl Admin {
     ) -> Result<u64> {
         let mut count: u64 = 0;
         for ids in ids.chunks(EVENTS_AT_ONCE) {
-            let events = self.store().events(EventSearch::Ids(ids), ids.len());
-            count += events.await?.items.into_iter().filter(&counts).count() as u64;
+            let events: Vec<StoredEvent> = self.stored(ids, ids.len()).await?;
+            count += events.into_iter().filter(&counts).count() as u64;
         }
         Ok(count)
     }

@@ -11,7 +11,7 @@ use crate::error::{Error, Result};
 use crate::event::{Event, EventId, EventType, OrderingKey};
 use crate::handler_id::HandlerId;
 use crate::store::operate::bodies::EVENTS_AT_ONCE;
-use crate::store::operate::{Delivery, EventSearch, StoredEvent};
+use crate::store::operate::{Delivery, StoredEvent};
 use crate::store::{DeliveryId, DeliveryStatus, is_erased};
 
 pub(super) struct Scope {
@@ -102,11 +102,8 @@ impl Scope {
     }
 
     pub(super) async fn page(&self, admin: &Admin, after: Option<&str>) -> Result<Covered> {
-        let KeyPage {
-            mut events,
-            scanned,
-            next,
-        } = admin.key_page(&self.key, after).await?;
+        let page: KeyPage = admin.key_page(&self.key, after).await?;
+        let mut events: Vec<StoredEvent> = page.events;
         let is_announcement = |event: &StoredEvent| event.envelope.event_type == DeadLettered::TYPE;
         let needs_cause = |event: &&StoredEvent| {
             event.stored_at > self.until || is_announcement(event) && !self.types.is_empty()
@@ -116,14 +113,7 @@ impl Scope {
             .filter(needs_cause)
             .filter_map(|event| event.envelope.causation_id.as_deref());
         let ids: Vec<EventId> = ids.filter_map(|id| EventId::new(id).ok()).collect();
-        let mut causes: Vec<StoredEvent> = Vec::new();
-        if !ids.is_empty() {
-            causes = admin
-                .store()
-                .events(EventSearch::Ids(&ids), EVENTS_AT_ONCE)
-                .await?
-                .items;
-        }
+        let causes: Vec<StoredEvent> = admin.stored(&ids, EVENTS_AT_ONCE).await?;
         let cause = |event: &StoredEvent| {
             let id: &str = event.envelope.causation_id.as_deref()?;
             causes.iter().find(|cause| cause.envelope.id.as_str() == id)
@@ -151,8 +141,8 @@ impl Scope {
             events,
             deliveries,
             has_follow_up,
-            scanned,
-            next,
+            scanned: page.scanned,
+            next: page.next,
         })
     }
 }

@@ -27,8 +27,7 @@ impl Admin {
             return Ok(Vec::new());
         }
         let times: Announced = Announced::read(self.store.state(), scene.now).await?;
-        let listing = Listing::Unannounced(times.floor);
-        let oldest = self.store().page(&listing, None, 1).await?.items;
+        let oldest = self.first_of(Listing::Unannounced(times.floor), 1).await?;
         let problem = oldest.iter().find_map(|dead| {
             let wait = scene.now.since(dead.died_at?);
             let (id, span) = (&dead.id, rough_span(wait));

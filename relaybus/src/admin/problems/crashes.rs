@@ -118,11 +118,8 @@ impl Admin {
         &self,
         handlers: impl Iterator<Item = &HandlerView>,
     ) -> Result<Vec<Delivery>> {
-        let pages = handlers.map(|view| async move {
-            let listing = Listing::Unfinished(view.queue.handler.clone());
-            Ok(self.store().page(&listing, None, SAMPLE).await?.items)
-        });
-        let pages: Vec<_> = pages.collect();
+        let listings = handlers.map(|view| Listing::Unfinished(view.queue.handler.clone()));
+        let pages: Vec<_> = listings.map(|one| self.first_of(one, SAMPLE)).collect();
         let mut found: Vec<Delivery> = answers(pages).await?.concat();
         let most: u32 = found
             .iter()

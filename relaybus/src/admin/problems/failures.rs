@@ -68,7 +68,7 @@ impl Admin {
             Listing::Failing(handler.clone()),
             dead,
         ] {
-            let sample: Vec<Delivery> = self.store().page(&listing, None, SAMPLE).await?.items;
+            let sample: Vec<Delivery> = self.first_of(listing, SAMPLE).await?;
             let failed = sample
                 .into_iter()
                 .filter(|one| one.attempts > 0 && one.error.is_some());

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use super::backlog::waiting;
 use super::rank::{Cause, Problem};
 use crate::admin::action::Action;
-use crate::admin::deliveries::Deliveries;
+use crate::admin::deliveries::{Deliveries, event_ids};
 use crate::admin::handle::{Admin, answers};
 use crate::admin::handlers::{HandlerState, HandlerView, Scene};
 use crate::admin::words::time;
@@ -14,7 +14,7 @@ use crate::error::Result;
 use crate::event::EventId;
 use crate::handler_id::HandlerId;
 use crate::reports::WorkerReport;
-use crate::store::operate::{EventSearch, Listing, Queue};
+use crate::store::operate::{Delivery, Listing, Queue};
 
 /// How many of a handler's next deliveries are searched for evidence of a rename.
 const SAMPLE: usize = 50;
@@ -32,13 +32,8 @@ impl Admin {
             .filter(|view| view.state == HandlerState::NoWorker);
         let samples = without.map(|view| async move {
             let listing = Listing::Unfinished(view.queue.handler.clone());
-            let page = self.store().page(&listing, None, SAMPLE).await?;
-            let ids: Vec<EventId> = page
-                .items
-                .iter()
-                .map(|one| one.id.event_id().clone())
-                .collect();
-            Ok((&view.queue, ids))
+            let sample: Vec<Delivery> = self.first_of(listing, SAMPLE).await?;
+            Ok((&view.queue, event_ids(&sample)))
         });
         let mut backlogs: Vec<(&Queue, Vec<EventId>)> = answers(samples.collect()).await?;
         backlogs.retain(|(_, ids)| !ids.is_empty());
@@ -80,11 +75,7 @@ impl Admin {
                 continue;
             }
             // Only a delivery from before a rename reveals it, and later deliveries can be due earlier.
-            let events = self
-                .store()
-                .events(EventSearch::Ids(&ids), ids.len())
-                .await?
-                .items;
+            let events = self.stored(&ids, ids.len()).await?;
             let new_id = events
                 .iter()
                 .find_map(|event| successor(&scene.workers, &queue.handler, event));

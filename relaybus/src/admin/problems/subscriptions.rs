@@ -11,7 +11,7 @@ use crate::clock::Timestamp;
 use crate::engine::implicit_key;
 use crate::error::Result;
 use crate::handler_id::HandlerId;
-use crate::store::operate::{Count, EventSearch, Listing};
+use crate::store::operate::{Count, Listing};
 use crate::store::subscription_details::{Left, Mark};
 use crate::store::subscriptions::Subscription;
 
@@ -50,8 +50,8 @@ impl Admin {
         let (mut types, mut all): (Vec<&str>, Vec<&Left>) = Default::default();
         for one in own {
             if let Some(left) = &one.details.left
-                && let newest = EventSearch::Ids(std::slice::from_ref(&left.newest))
-                && (left.needs_answer || !self.store().events(newest, 1).await?.items.is_empty())
+                && let newest = std::slice::from_ref(&left.newest)
+                && (left.needs_answer || !self.stored(newest, 1).await?.is_empty())
             {
                 types.push(one.event_type.as_str());
                 all.push(left);
@@ -97,7 +97,7 @@ impl Admin {
         for one in own.iter().filter(|one| one.details.has_key) {
             let (handler, event_type) = (&one.handler, &one.event_type);
             let listing = Listing::Key(handler.clone(), implicit_key(event_type));
-            if !self.store().page(&listing, None, 1).await?.items.is_empty() {
+            if !self.first_of(listing, 1).await?.is_empty() {
                 let headline = format!("{handler} runs events of type {event_type} one at a time");
                 let detail = "Their messages had no key, and the receiving process lacked their Rust type. To run keys in parallel, link the handler into every process that receives them, or make the sender set a key.";
                 let problem = Problem::of_handler(Cause::Behind, handler, headline, detail.into());
