@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use super::deliveries::delivery_ids;
 use super::find::ENOUGH;
 use super::handle::Admin;
-use super::workers::Worker;
+use super::workers::{Worker, most_similar};
 use crate::error::{Error, Result};
 use crate::event::EventId;
 use crate::handler_id::HandlerId;
@@ -46,16 +46,8 @@ pub(super) fn nearest<'a>(
     least: f64,
 ) -> Option<&'a HandlerId> {
     let typed: String = typed.to_lowercase();
-    let scores = known.iter().map(|id| {
-        (
-            strsim::sorensen_dice(&typed, &id.as_str().to_lowercase()),
-            id,
-        )
-    });
-    let best = scores
-        .filter(|(score, _)| *score >= least)
-        .max_by(|one, other| one.0.total_cmp(&other.0));
-    best.map(|(_, id)| id)
+    let similarity = |id: &HandlerId| strsim::sorensen_dice(&typed, &id.as_str().to_lowercase());
+    most_similar(known.iter(), least, similarity)
 }
 
 impl Admin {

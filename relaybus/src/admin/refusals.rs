@@ -8,7 +8,6 @@ use super::handle::Admin;
 use super::subscriptions::Retired;
 use super::words::span;
 use crate::error::{Error, Result};
-use crate::handler_id::HandlerId;
 use crate::store::operate::PauseTarget;
 
 const MAX_SPREAD: Duration = Duration::from_secs(30 * 86_400);
@@ -65,27 +64,11 @@ impl Admin {
         Ok(Some(Error::configuration(refusal)))
     }
 
-    pub(super) async fn has_worker(&self, handler: &HandlerId) -> Result<bool> {
-        Ok(self
-            .workers()
-            .await?
-            .iter()
-            .any(|worker| worker.runs(handler)))
-    }
-
     /// Whether exactly this target has a pause other than an erasure's.
     pub(crate) async fn has_lasting_pause(&self, target: &PauseTarget) -> Result<bool> {
         let pauses = self.pauses().await?;
         Ok(pauses
             .iter()
             .any(|pause| pause.target == *target && !pause.is_of_erasure()))
-    }
-
-    pub(crate) async fn is_paused(&self, handler: &HandlerId) -> Result<bool> {
-        Ok(self
-            .pauses()
-            .await?
-            .iter()
-            .any(|pause| pause.target.covers(handler, None)))
     }
 }

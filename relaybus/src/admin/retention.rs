@@ -7,7 +7,7 @@ use serde::Serialize;
 use super::handle::Admin;
 use super::plan::Plan;
 use super::words::rough_span;
-use super::workers::{Worker, WorkerState};
+use super::workers::{Worker, live_reports};
 use crate::clock::Timestamp;
 use crate::engine::{DEFAULTS, Records};
 use crate::error::{Error, Result};
@@ -41,8 +41,8 @@ impl Admin {
             let (setting, applies) = (record.setting.name(), shortest.includes(record.setting));
             let option: &str = setting.split_inclusive('=').next().unwrap_or_default();
             let lacks = |own: &Vec<String>| !own.iter().any(|one| one.starts_with(option));
-            let lacking = (workers.iter().filter(|one| one.state == WorkerState::Alive))
-                .filter_map(|one| one.report.as_ref())
+            let lacking = live_reports(workers)
+                .into_iter()
                 .filter(|report| report.retention.as_ref().is_some_and(lacks))
                 .filter(|_| applies && DEFAULTS.exceeds(record.setting));
             RetentionRecord {

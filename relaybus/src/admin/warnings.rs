@@ -13,16 +13,17 @@ use crate::error::Result;
 use crate::event::EventId;
 use crate::handler_id::HandlerId;
 use crate::store::operate::bodies::EVENTS_AT_ONCE;
-use crate::store::operate::{COUNTED, Delivery, Listing, Page, PauseTarget, StoredEvent};
+use crate::store::operate::{COUNTED, Delivery, Listing, Page, Pause, PauseTarget, StoredEvent};
 use crate::store::{DEFAULT_PAGE, DeliveryId, is_erased};
 
 impl Admin {
     pub(crate) async fn warn_of_standstill(&self, plan: &mut Plan, handler: &HandlerId) -> Result {
-        if self.is_paused(handler).await? {
+        let is_own = |pause: &Pause| pause.target.covers(handler, None);
+        if self.pauses().await?.iter().any(is_own) {
             plan.warnings.push(format!(
                 "{handler} is paused: nothing runs until it is resumed"
             ));
-        } else if !self.has_worker(handler).await? {
+        } else if !self.workers().await?.iter().any(|one| one.runs(handler)) {
             plan.warnings
                 .push(format!("No worker runs {handler} at the moment"));
         }

@@ -155,9 +155,13 @@ impl Admin {
         self.workers_at(self.now().await?).await
     }
 
-    pub(super) async fn workers_at(&self, now: Timestamp) -> Result<Vec<Worker>> {
+    pub(super) async fn sessions_at(&self, now: Timestamp) -> Result<Vec<Session>> {
         let steady = Timestamp::EPOCH.after(self.clock.monotonic());
-        let sessions = self.store().sessions(now, steady).await?;
+        self.store().sessions(now, steady).await
+    }
+
+    pub(super) async fn workers_at(&self, now: Timestamp) -> Result<Vec<Worker>> {
+        let sessions: Vec<Session> = self.sessions_at(now).await?;
         let reported = self
             .reported(ReportKind::Worker, MAX_PAGE)
             .await?
@@ -196,6 +200,12 @@ impl Admin {
             .map(|(_, report)| Worker::of(report.id.clone(), Some(report)))
             .collect())
     }
+}
+
+/// The reports of the live workers.
+pub(super) fn live_reports(workers: &[Worker]) -> Vec<&WorkerReport> {
+    let alive = workers.iter().filter(|one| one.state == WorkerState::Alive);
+    alive.filter_map(|worker| worker.report.as_ref()).collect()
 }
 
 /// The live workers that claim the deliveries of `handler`. While a handler with global limits has no owner, this is one
@@ -261,14 +271,19 @@ pub(super) fn successor(
                     || old.is_former_route_of(handler, names.map(EventType::as_str))
             })
     });
-    takers
-        .map(|handler| {
-            (
-                strsim::sorensen_dice(old.as_str(), handler.as_str()),
-                handler,
-            )
-        })
-        .filter(|(similarity, _)| *similarity >= SIMILAR)
-        .max_by(|one, other| one.0.total_cmp(&other.0))
-        .map(|(_, handler)| handler.clone())
+    most_similar(takers, SIMILAR, |id| {
+        strsim::sorensen_dice(old.as_str(), id.as_str())
+    })
+    .cloned()
+}
+
+/// The handler with the highest `similarity`, if that is at least `least`.
+pub(super) fn most_similar<'a>(
+    handlers: impl Iterator<Item = &'a HandlerId>,
+    least: f64,
+    similarity: impl Fn(&HandlerId) -> f64,
+) -> Option<&'a HandlerId> {
+    let scores = handlers.map(|id| (similarity(id), id));
+    let similar = scores.filter(|(score, _)| *score >= least);
+    Some(similar.max_by(|one, other| one.0.total_cmp(&other.0))?.1)
 }

@@ -78,8 +78,7 @@ impl Admin {
                 .map(|one| one.delivery),
         );
         for Line { head, page } in self.lines_of(&scope.key).await? {
-            let has_work: bool =
-                page.next.is_some() || page.items.iter().any(|one| scope.may_cover(one));
+            let has_work: bool = scope.has_work_in(&page);
             let has_run: bool = head.session.is_some() && head.claims == 0;
             if head.is_parked || scope.is_eraser(&head) && !(has_run && has_work) {
                 scope.blocked.insert(head.id.handler().clone());

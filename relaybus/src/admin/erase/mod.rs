@@ -151,24 +151,18 @@ impl Admin {
             run.rounds().await
         }
         .await;
-        let Run {
-            scope,
-            progress,
-            record,
-            ..
-        } = run;
-        if !record.is_finished {
+        if !run.record.is_finished {
             result?;
         }
-        match &progress.stopped {
+        match &run.progress.stopped {
             // A caller must not take an abandoned erasure for a complete one.
             Some(why) => Err(Error::configuration(format!(
                 "the key was not erased, because {why}"
             ))),
             None => self
-                .leave_own_events(&scope)
+                .leave_own_events(&run.scope)
                 .await
-                .map(|()| progress.shown(&record)),
+                .map(|()| run.progress.shown(&run.record)),
         }
     }
 }

@@ -11,7 +11,7 @@ use crate::error::{Error, Result};
 use crate::event::{Event, EventId, EventType, OrderingKey};
 use crate::handler_id::HandlerId;
 use crate::store::operate::bodies::EVENTS_AT_ONCE;
-use crate::store::operate::{Delivery, StoredEvent};
+use crate::store::operate::{Delivery, Page, StoredEvent};
 use crate::store::{DeliveryId, DeliveryStatus, is_erased};
 
 pub(super) struct Scope {
@@ -53,20 +53,17 @@ impl Admin {
         else {
             return Err(Error::configuration("the action is not an erasure"));
         };
-        let mut scope = Scope {
-            own: self.own_deliveries(&key).await?,
+        let own: Vec<Delivery> = self.own_deliveries(&key).await?;
+        Ok(Scope {
+            erasers: own.iter().map(|one| one.id.clone()).collect(),
+            own,
             key,
             types,
             discard,
             until: Timestamp::MAX,
-            erasers: BTreeSet::new(),
             blocked: BTreeSet::new(),
             scanned: 0,
-        };
-        scope
-            .erasers
-            .extend(scope.own.iter().map(|one| one.id.clone()));
-        Ok(scope)
+        })
     }
 }
 
@@ -81,10 +78,14 @@ impl Scope {
             if self.types.is_empty() || !types.is_empty() && types.iter().all(|one| self.has_type(one)))
     }
 
-    /// Whether the delivery may be covered. An announcement is covered with the event whose error it quotes.
-    pub(super) fn may_cover(&self, delivery: &Delivery) -> bool {
-        (self.has_type(&delivery.event_type) || delivery.event_type == DeadLettered::TYPE)
-            && !self.is_eraser(delivery)
+    /// Whether a key's line that begins with `page` may have a covered delivery. An announcement is covered with the event whose
+    /// error it quotes.
+    pub(super) fn has_work_in(&self, page: &Page<Delivery>) -> bool {
+        let may_cover = |delivery: &Delivery| {
+            (self.has_type(&delivery.event_type) || delivery.event_type == DeadLettered::TYPE)
+                && !self.is_eraser(delivery)
+        };
+        page.next.is_some() || page.items.iter().any(may_cover)
     }
 
     pub(super) fn is_eraser(&self, delivery: &Delivery) -> bool {

@@ -31,20 +31,14 @@ impl Run<'_> {
         let mut first_expiries: HashMap<String, Timestamp> = HashMap::new();
         loop {
             let mut lines: Vec<Line> = admin.lines_of(&self.scope.key).await?;
-            lines.retain(|line| {
-                line.page.next.is_some()
-                    || line.page.items.iter().any(|one| self.scope.may_cover(one))
-            });
+            lines.retain(|line| self.scope.has_work_in(&line.page));
             let mut heads: Vec<Delivery> = lines.into_iter().map(|line| line.head).collect();
             let mut changes: Vec<Change> = self.missing_pauses(&heads, since).await?;
             if let Some(id) = outside {
                 heads.extend(admin.located(id).await?);
             }
-            let (now, steady) = (
-                admin.now().await?,
-                Timestamp::EPOCH.after(admin.clock.monotonic()),
-            );
-            let sessions: Vec<Session> = admin.store().sessions(now, steady).await?;
+            let now: Timestamp = admin.now().await?;
+            let sessions: Vec<Session> = admin.sessions_at(now).await?;
             let mut waits_for: Option<(DeliveryId, Timestamp)> = None;
             for head in heads {
                 let Some(session) = sessions

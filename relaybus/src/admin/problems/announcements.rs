@@ -4,11 +4,11 @@ use super::rank::{Cause, Problem};
 use crate::admin::handle::Admin;
 use crate::admin::handlers::Scene;
 use crate::admin::words::rough_span;
-use crate::admin::workers::{Worker, WorkerState};
+use crate::admin::workers::live_reports;
 use crate::dead_lettered::DeadLettered;
 use crate::error::Result;
 use crate::event::Event;
-use crate::reports::MINUTE;
+use crate::reports::{HandlerReport, MINUTE, WorkerReport};
 use crate::store::announced::Announced;
 use crate::store::operate::Listing;
 
@@ -18,12 +18,12 @@ const DETAIL: &str = "Later deaths with its ordering key wait for it, and other 
 
 impl Admin {
     pub(super) async fn unannounced(&self, scene: &Scene) -> Result<Vec<Problem>> {
-        let announces = |worker: &Worker| {
-            let mut handlers = worker.report.iter().flat_map(|one| one.handlers.values());
-            worker.state == WorkerState::Alive
-                && handlers.any(|one| one.policy.events.contains(&DeadLettered::TYPE))
-        };
-        if !scene.workers.iter().any(announces) {
+        let reports: Vec<&WorkerReport> = live_reports(&scene.workers);
+        let announces = |one: &HandlerReport| one.policy.events.contains(&DeadLettered::TYPE);
+        if !reports
+            .iter()
+            .any(|one| one.handlers.values().any(announces))
+        {
             return Ok(Vec::new());
         }
         let times: Announced = Announced::read(self.store.state(), scene.now).await?;

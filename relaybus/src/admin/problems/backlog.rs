@@ -7,7 +7,7 @@ use crate::admin::deliveries::{Deliveries, waited};
 use crate::admin::handle::Admin;
 use crate::admin::handlers::{HandlerState, HandlerView, Scene};
 use crate::admin::words::{counted, number, rough_span};
-use crate::admin::workers::WorkerState;
+use crate::admin::workers::live_reports;
 use crate::clock::Timestamp;
 use crate::error::Result;
 use crate::handler_id::HandlerId;
@@ -20,13 +20,8 @@ pub(in crate::admin) const HUNG_AFTER: Duration = MINUTE.saturating_mul(5);
 impl Admin {
     /// One problem for the longest attempt of each worker.
     pub(super) async fn hung_attempts(&self, scene: &Scene) -> Result<Vec<Problem>> {
-        let alive = scene
-            .workers
-            .iter()
-            .filter(|worker| worker.state == WorkerState::Alive);
-        let reports: Vec<_> = alive.filter_map(|worker| worker.report.as_ref()).collect();
         let mut problems: Vec<Problem> = Vec::new();
-        for report in reports {
+        for report in live_reports(&scene.workers) {
             let hung: usize = report
                 .long_runs
                 .partition_point(|run| scene.now.since(run.since) >= HUNG_AFTER);

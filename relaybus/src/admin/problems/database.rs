@@ -2,7 +2,7 @@
 
 use super::rank::{Cause, Problem};
 use crate::admin::handle::Admin;
-use crate::admin::workers::{Worker, WorkerState};
+use crate::admin::workers::{Worker, live_reports};
 use crate::clock::Timestamp;
 use crate::error::{Error, Result};
 use crate::escaped::Escaped;
@@ -18,24 +18,19 @@ impl Admin {
         let problem = |cause: Cause, found: DatabaseProblem| {
             Problem::new(cause, found.headline, found.detail, "status")
         };
-        let locks = self
-            .held_locks(workers, now)
-            .await
-            .into_iter()
-            .map(|(waiters, lock)| match waiters {
+        let mut problems: Vec<Problem> = Vec::new();
+        for (waiters, lock) in self.held_locks(workers, now).await {
+            problems.push(match waiters {
                 Waiters::Workers => problem(Cause::StoreLocked, lock),
                 Waiters::Publishers => problem(Cause::KeyLocked, lock),
                 Waiters::Application => {
                     problem(Cause::TableLocked, lock).affecting(stalled(workers))
                 }
             });
-        let mut problems: Vec<Problem> = locks.collect();
-        let others: Vec<DatabaseProblem> = or_none(self.store().database_problems(now).await);
-        problems.extend(
-            others
-                .into_iter()
-                .map(|found| problem(Cause::Maintenance, found)),
-        );
+        }
+        for found in or_none(self.store().database_problems(now).await) {
+            problems.push(problem(Cause::Maintenance, found));
+        }
         Ok(problems)
     }
 
@@ -85,11 +80,8 @@ pub(super) fn or_none<T>(found: Result<Vec<T>>) -> Vec<T> {
 
 /// The handlers that complete nothing on a live worker, because attempts that do not end hold their slots.
 fn stalled(workers: &[Worker]) -> Vec<&HandlerId> {
-    let alive = workers
-        .iter()
-        .filter(|worker| worker.state == WorkerState::Alive);
     let mut stalled: Vec<&HandlerId> = Vec::new();
-    for report in alive.filter_map(|worker| worker.report.as_ref()) {
+    for report in live_reports(workers) {
         // A handler that has no slot because another one is working through a backlog is not stalled.
         let is_moving = report
             .handlers

@@ -117,20 +117,14 @@ impl Admin {
         scene: &Scene,
     ) -> Result<Option<Problem>> {
         let handler: &HandlerId = &view.queue.handler;
-        let (mut failing, others): (Vec<&Worker>, Vec<&Worker>) = scene
-            .workers
-            .iter()
-            .filter(|worker| worker.runs(handler))
-            .partition(|worker| {
-                worker
-                    .report_of(handler)
-                    .is_some_and(|report| report.is_failing)
-            });
-        failing.retain(|worker| {
-            worker
-                .report_of(handler)
-                .is_some_and(|report| !report.fails_on_few_keys)
-        });
+        let (mut failing, mut others): (Vec<&Worker>, Vec<&Worker>) = Default::default();
+        for worker in scene.workers.iter().filter(|worker| worker.runs(handler)) {
+            match worker.report_of(handler).filter(|report| report.is_failing) {
+                Some(report) if report.fails_on_few_keys => {}
+                Some(_) => failing.push(worker),
+                None => others.push(worker),
+            }
+        }
         let Some(first) = failing
             .first()
             .and_then(|worker| worker.report.as_ref())
