@@ -12,7 +12,7 @@ use super::handle::Admin;
 use super::retries::STAYS_BLOCKED;
 use super::subscriptions::Retired;
 use super::why::Why;
-use super::words::{counted, number, span, time};
+use super::words::{counted, exactly, number, span, time};
 use crate::clock::Timestamp;
 use crate::error::Result;
 use crate::event::EventId;
@@ -206,7 +206,7 @@ impl Admin {
     async fn plan_selection(&self, plan: &mut Plan, selection: &DeadLetters) -> Result<u64> {
         let all = self.count_selected(selection).await?;
         let count: u64 = plan.count_first(all);
-        let letters = counted(Count::Exact(all), "dead letter", "dead letters");
+        let letters = exactly(all, "dead letter", "dead letters");
         plan.summary += &format!("{letters} of {}", selection.handler);
         if selection.error.is_some() {
             let mut newest = self.first_of(Listing::Dead(selection.range()), 1).await?;
@@ -310,7 +310,7 @@ impl Admin {
             limits = all.iter().filter(|limit| limit.handler == *handler).count() as u64;
         }
         if limits > 0 {
-            let limits = counted(Count::Exact(limits), "rate limit ends", "rate limits end");
+            let limits = exactly(limits, "rate limit ends", "rate limits end");
             plan.notes.push(format!("{limits} early"));
         }
         match (&plan.action, is_paused || limits > 0) {

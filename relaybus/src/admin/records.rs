@@ -4,15 +4,14 @@ use serde::{Deserialize, Serialize};
 
 use super::access::Level;
 use super::action::{Action, to_type};
-use super::deliveries::EventView;
 use super::erase::Erasure;
 use super::handle::Admin;
-use super::words::{counted, number, time};
+use super::words::{exactly, number, time};
 use crate::clock::Timestamp;
 use crate::error::{Error, Result};
 use crate::event::EventType;
 use crate::redaction::HIDDEN;
-use crate::store::operate::{Count, Delivery, Record};
+use crate::store::operate::{Delivery, Record};
 use crate::store::{DeliveryId, DeliveryStatus, MAX_PAGE};
 
 /// An entry in the audit log: an admin action that has finished or is partly done.
@@ -248,13 +247,13 @@ impl Progress {
     /// What the action has changed so far.
     fn changes(&self, record: &Record) -> String {
         let count = number(record.count);
-        let deliveries = |count: u64| counted(Count::Exact(count), "delivery", "deliveries");
-        let removed = counted(Count::Exact(self.selected), "subscription", "subscriptions");
+        let deliveries = |count: u64| exactly(count, "delivery", "deliveries");
+        let removed = exactly(self.selected, "subscription", "subscriptions");
         match self.action {
             Action::Backfill { .. } | Action::BackfillAgain { .. } => format!(
                 "{} added after scanning {}",
                 deliveries(record.count.saturating_sub(self.uncounted)),
-                counted(Count::Exact(self.selected), "event", "events")
+                exactly(self.selected, "event", "events")
             ),
             Action::Unsubscribe { discard: true, .. } => {
                 format!(
@@ -281,7 +280,7 @@ impl Progress {
             Action::Discard { .. } => format!("{count} discarded"),
             Action::RunRetries { .. } => format!(
                 "{} brought forward",
-                counted(Count::Exact(record.count), "retry", "retries")
+                exactly(record.count, "retry", "retries")
             ),
             Action::GiveUpRetries { .. } => format!("{count} dead-lettered"),
             Action::HandOver { ref to, .. } if self.deletes > 0 => {
@@ -306,8 +305,7 @@ impl Progress {
     fn outcome(&self, record: &Record) -> String {
         let mut done: String = self.changes(record);
         if self.skipped > 0 {
-            let erased: String =
-                counted(Count::Exact(self.skipped), "erased event", "erased events");
+            let erased: String = exactly(self.skipped, "erased event", "erased events");
             done += &format!(", {erased} skipped");
         }
         if let (
@@ -458,22 +456,20 @@ impl Admin {
             _ => delivery.attempts > 0,
         };
         for id in &action.tried {
-            let delivery: Option<Delivery> = self.located(id).await?;
-            let event: Option<EventView> = match delivery {
-                Some(_) => None,
-                None => self
-                    .events(std::slice::from_ref(id.event_id()))
-                    .await?
-                    .pop(),
-            };
-            match delivery {
-                None if event.is_some_and(|one| one.status_of(id.handler(), &[]).is_some()) => {
-                    trial.handled += 1
-                }
-                None => trial.gone += 1,
+            match self.located(id).await? {
                 Some(delivery) if delivery.status == DeliveryStatus::Dead => trial.dead += 1,
                 Some(delivery) if has_failed_again(&delivery) => trial.failing += 1,
                 Some(_) => trial.waiting += 1,
+                None => {
+                    let event = self
+                        .events(std::slice::from_ref(id.event_id()))
+                        .await?
+                        .pop();
+                    match event.and_then(|event| event.status_of(id.handler(), &[])) {
+                        Some(_) => trial.handled += 1,
+                        None => trial.gone += 1,
+                    }
+                }
             }
         }
         Ok(trial)

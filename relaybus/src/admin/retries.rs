@@ -7,7 +7,7 @@ use super::handle::Admin;
 use super::next_change::NextChange;
 use super::plan::Plan;
 use super::records::Progress;
-use super::words::counted;
+use super::words::{counted, exactly};
 use crate::clock::Timestamp;
 use crate::error::Result;
 use crate::store::MAX_PAGE;
@@ -118,7 +118,7 @@ impl Admin {
             (released, "will run without waiting for these deliveries"),
         ] {
             if count > 0 {
-                let keys: String = counted(Count::Exact(count), "ordering key", "ordering keys");
+                let keys: String = exactly(count, "ordering key", "ordering keys");
                 plan.warnings
                     .push(format!("Later events of {keys} {effect}"));
             }

@@ -6,7 +6,7 @@ use super::next_change::{NOTHING, NextChange};
 use super::plan::Plan;
 use super::records::{Progress, Stage};
 use super::selection::BATCH;
-use super::words::counted;
+use super::words::exactly;
 use super::workers::Worker;
 use crate::error::{Error, Result};
 use crate::event::EventType;
@@ -102,10 +102,10 @@ impl Admin {
             subscriptions.len() as u64,
             self.count_deliveries(retired, plan).await?,
         );
-        let deliveries = counted(Count::Exact(left), "delivery", "deliveries");
+        let deliveries = exactly(left, "delivery", "deliveries");
         plan.summary = format!(
             "{} of {handler}",
-            counted(Count::Exact(removed), "subscription", "subscriptions")
+            exactly(removed, "subscription", "subscriptions")
         );
         if removed > 0 {
             let types: Vec<&str> = subscriptions

@@ -9,13 +9,13 @@ use super::deliveries::EventView;
 use super::handle::Admin;
 use super::records::ActionRecord;
 use super::timers::Timer;
-use super::words::{counted, time};
+use super::words::{exactly, time};
 use crate::clock::Timestamp;
 use crate::error::Result;
 use crate::event::OrderingKey;
 use crate::handler_id::HandlerId;
 use crate::store::operate::bodies::{EVENTS_AT_ONCE, with_body};
-use crate::store::operate::{Count, Delivery, StoredEvent};
+use crate::store::operate::{Delivery, StoredEvent};
 use crate::store::{DeliveryStatus, is_erased};
 
 /// How long one call spends scanning.
@@ -67,19 +67,11 @@ impl Timeline {
             time(times.clone().min()?, now),
             time(times.clone().max()?, now),
         );
-        let events: String = counted(
-            Count::Exact(times.count() as u64),
-            "erased event",
-            "erased events",
-        );
+        let events: String = exactly(times.count() as u64, "erased event", "erased events");
         let removed = folded
             .flat_map(TimelineEvent::statuses)
             .filter(|(_, status)| status.is_none());
-        let removed: String = counted(
-            Count::Exact(removed.count() as u64),
-            "delivery",
-            "deliveries",
-        );
+        let removed: String = exactly(removed.count() as u64, "delivery", "deliveries");
         Some(format!(
             "{events}, stored from {first} to {last}, with {removed} removed unhandled"
         ))

@@ -3,7 +3,7 @@
 use serde::Serialize;
 
 use super::action::{Action, DeadLetters};
-use super::words::{counted, span, time};
+use super::words::{counted, exactly, span, time};
 use crate::clock::Timestamp;
 use crate::event::OrderingKey;
 use crate::handler_id::HandlerId;
@@ -244,7 +244,7 @@ const LATE: &str = "The delivery is due, and a free worker should already have c
     and the handler's queue makes no progress, it is a bug in relaybus";
 
 fn dead_lettered(at: Timestamp, attempts: u32, now: Timestamp) -> String {
-    let attempts = counted(Count::Exact(attempts.into()), "attempt", "attempts");
+    let attempts = exactly(attempts.into(), "attempt", "attempts");
     let at = time(at, now);
     format!("The delivery was dead-lettered at {at} after {attempts}")
 }

@@ -22,6 +22,11 @@ pub fn counted(count: Count, one: &str, many: &str) -> String {
     )
 }
 
+/// Like [`counted`], for an exact count.
+pub(super) fn exactly(count: u64, one: &str, many: &str) -> String {
+    counted(Count::Exact(count), one, many)
+}
+
 /// Formats a duration using at most its two largest units, such as `320 ms`, `4.2 s`, `5 min 52 s`, `1 h 21 min`
 /// or `3 d`.
 #[must_use]

@@ -34,11 +34,11 @@ use super::action::Action;
 use super::handle::Admin;
 use super::next_change::NextChange;
 use super::records::{ActionRecord, Progress, Stage};
-use super::words::{counted, number};
+use super::words::{exactly, number};
 use crate::clock::Timestamp;
 use crate::error::{Error, Result};
 use crate::event::{EventId, OrderingKey};
-use crate::store::operate::{Change, Count, Delivery, Record};
+use crate::store::operate::{Change, Delivery, Record};
 use crate::store::{DeliveryId, DeliveryStatus, EraseRequest, is_erased};
 use crate::text::ascii_json;
 
@@ -79,12 +79,11 @@ impl Erasure {
     }
 
     pub(super) fn outcome(&self, record: &Record) -> String {
-        let count = |count: u64, one: &str, many: &str| counted(Count::Exact(count), one, many);
         let mut outcome = format!(
             "{} erased, {} deleted and {} cancelled",
-            count(self.events, "event", "events"),
-            count(self.deliveries(record), "delivery", "deliveries"),
-            count(self.timers, "timer", "timers")
+            exactly(self.events, "event", "events"),
+            exactly(self.deliveries(record), "delivery", "deliveries"),
+            exactly(self.timers, "timer", "timers")
         );
         match &self.waits_for {
             _ if self.leaves_own_event => {

@@ -6,7 +6,7 @@ use std::time::Duration;
 use super::scope::{Covered, Scope};
 use crate::admin::handle::Admin;
 use crate::admin::plan::Plan;
-use crate::admin::words::{counted, number};
+use crate::admin::words::{counted, exactly, number};
 use crate::dead_lettered::DeadLettered;
 use crate::error::Result;
 use crate::event::{Event, EventType};
@@ -105,10 +105,7 @@ impl Work {
                 Kind::Timer => ("timer", "timers", None),
             };
             let handler: String = handler.map(|id| format!(" for `{id}`")).unwrap_or_default();
-            format!(
-                "{} of `{event_type}`{handler}",
-                counted(Count::Exact(*count), one, many)
-            )
+            format!("{} of `{event_type}`{handler}", exactly(*count, one, many))
         });
         Vec::from_iter(names).join(", ")
     }

@@ -12,7 +12,7 @@ use crate::clock::Timestamp;
 use crate::error::Result;
 use crate::handler_id::HandlerId;
 use crate::reports::{LONG_RUNS, MINUTE};
-use crate::store::operate::Queue;
+use crate::store::operate::{Count, Queue};
 
 /// An attempt that has run for this long counts as hung.
 pub(in crate::admin) const HUNG_AFTER: Duration = MINUTE.saturating_mul(5);
@@ -89,11 +89,7 @@ pub(super) fn behind(view: &HandlerView, now: Timestamp) -> Option<Problem> {
 
 /// Describes the due deliveries, and separately those that are not due yet.
 pub(super) fn waiting(queue: &Queue, now: Timestamp) -> String {
-    let due: String = counted(
-        queue.waiting,
-        "delivery is waiting",
-        "deliveries are waiting",
-    );
+    let due: String = are_waiting(queue.waiting);
     let due: String = match waited(queue.oldest_due_at, now) {
         _ if queue.waiting.is_zero() => "No delivery is waiting.".to_owned(),
         oldest if oldest.is_zero() => format!("{due}."),
@@ -103,4 +99,8 @@ pub(super) fn waiting(queue: &Queue, now: Timestamp) -> String {
         later if later.is_zero() => due,
         later => format!("{due} {} not due yet.", counted(later, "is", "are")),
     }
+}
+
+pub(super) fn are_waiting(deliveries: Count) -> String {
+    counted(deliveries, "delivery is waiting", "deliveries are waiting")
 }

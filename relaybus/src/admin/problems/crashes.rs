@@ -191,13 +191,10 @@ fn name_suspects(mut problem: Problem, suspects: &[Delivery], scene: &Scene) -> 
     problem.cause = Cause::PoisonPaused;
     problem.need.headline = format!("A suspected poison message is paused in {handler}");
     problem.need.detail += "Resuming will probably crash a worker again. First fix the handler, or dead-letter the delivery with `give-up`.";
+    problem = problem.affecting([handler]);
     match others {
-        [] => problem
-            .affecting([handler])
-            .fixed_by(Action::give_up(id.clone())),
-        _ => problem
-            .affecting([handler])
-            .with_command(Command::new("list --handler").argument(handler)),
+        [] => problem.fixed_by(Action::give_up(id.clone())),
+        _ => problem.with_command(Command::new("list --handler").argument(handler)),
     }
 }
 
@@ -221,9 +218,9 @@ pub(in crate::admin) fn has_crashed_workers(letter: &Delivery) -> bool {
         attempts: 0,
         max_attempts: 0,
     };
-    let code: Option<&str> = letter
-        .error
-        .as_ref()
-        .and_then(|error| error.code.as_deref());
-    code == Some(exhausted.code()) || crashed_attempts(letter) >= SUSPECT_AFTER
+    error_code(letter) == Some(exhausted.code()) || crashed_attempts(letter) >= SUSPECT_AFTER
+}
+
+pub(super) fn error_code(delivery: &Delivery) -> Option<&str> {
+    delivery.error.as_ref()?.code.as_deref()
 }

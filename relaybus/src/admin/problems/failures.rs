@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use super::backlog::waiting;
-use super::crashes::has_crashed_workers;
+use super::backlog::{are_waiting, waiting};
+use super::crashes::{error_code, has_crashed_workers};
 use super::rank::{Cause, Problem};
 use crate::admin::action::{Action, Command, DeadLetters};
 use crate::admin::deliveries::Deliveries;
@@ -270,11 +270,7 @@ impl Admin {
     /// A sentence that suggests unsubscribing the dead letter's type, if its handler is subscribed to it and has rejected it.
     async fn unwanted_type(&self, letter: &Delivery) -> Result<Option<String>> {
         let (handler, event_type) = (letter.id.handler(), &letter.event_type);
-        let code = letter
-            .error
-            .as_ref()
-            .and_then(|error| error.code.as_deref());
-        if code != Some("RELAYBUS_EVENT_TYPE_MISMATCH")
+        if error_code(letter) != Some("RELAYBUS_EVENT_TYPE_MISMATCH")
             || self
                 .subscriptions_of(handler, Some(event_type))
                 .await?
@@ -310,14 +306,7 @@ fn parked(view: &HandlerView) -> Option<String> {
 }
 
 fn retries(view: &HandlerView) -> String {
-    format!(
-        "{} for a retry.",
-        counted(
-            view.retrying,
-            "delivery is waiting",
-            "deliveries are waiting"
-        )
-    )
+    format!("{} for a retry.", are_waiting(view.retrying))
 }
 
 fn retries_query() -> Deliveries {

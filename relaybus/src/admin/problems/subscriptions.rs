@@ -6,12 +6,12 @@ use super::rank::{Cause, Problem};
 use crate::admin::action::{Action, Command};
 use crate::admin::handle::Admin;
 use crate::admin::handlers::HandlerView;
-use crate::admin::words::{counted, time};
+use crate::admin::words::{exactly, time};
 use crate::clock::Timestamp;
 use crate::engine::implicit_key;
 use crate::error::Result;
 use crate::handler_id::HandlerId;
-use crate::store::operate::{Count, Listing};
+use crate::store::operate::Listing;
 use crate::store::subscription_details::{Left, Mark};
 use crate::store::subscriptions::Subscription;
 
@@ -61,7 +61,7 @@ impl Admin {
             return Ok(None);
         };
         let (handler, count) = (&own[0].handler, all.iter().map(|left| left.count).sum());
-        let events: String = counted(Count::Exact(count), "event", "events");
+        let events: String = exactly(count, "event", "events");
         let take = Action::Backfill {
             handler: handler.clone(),
             since: Some(oldest_at),

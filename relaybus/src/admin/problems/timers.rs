@@ -19,43 +19,30 @@ impl Admin {
         let overdue: Page<Timer> = self
             .pending_timers(TimerQuery::new(now.before(MINUTE), DEFAULT_PAGE), 1)
             .await?;
-        let Some(Timer {
-            name,
-            event_type,
-            due_at,
-            ..
-        }) = overdue.items.first()
-        else {
+        let problem =
+            |headline, detail| Problem::new(Cause::TimerOverdue, headline, detail, "timers");
+        let Some(timer) = overdue.items.first() else {
             // Cancelled timers are deleted by the same passes, so that many are evidence too.
-            let headline = || "Timers are not being fired".to_owned();
-            return Ok(overdue.next.map(|_| {
-                Problem::new(
-                    Cause::TimerOverdue,
-                    headline(),
-                    NEEDS_A_BUS.to_owned(),
-                    "timers",
-                )
-            }));
+            let headline: String = "Timers are not being fired".to_owned();
+            return Ok(overdue
+                .next
+                .map(|_| problem(headline, NEEDS_A_BUS.to_owned())));
         };
-        let mut detail: String = match event_type {
+        let mut detail: String = match timer.event_type {
             Some(_) => NEEDS_A_BUS.to_owned(),
             None => format!(
                 "It cannot be read, because it is damaged or a newer release has set it. Run that release. Only if its event is not needed, run `{}`.",
-                Action::cancel_timer(name).command()
+                Action::cancel_timer(&timer.name).command()
             ),
         };
         if overdue.next.is_some() {
             detail += " Other timers are overdue too.";
         }
         let headline: String = format!(
-            "The timer {name} has been due for {}",
-            rough_span(now.since(*due_at))
+            "The timer {} has been due for {}",
+            timer.name,
+            rough_span(now.since(timer.due_at))
         );
-        Ok(Some(Problem::new(
-            Cause::TimerOverdue,
-            headline,
-            detail,
-            "timers",
-        )))
+        Ok(Some(problem(headline, detail)))
     }
 }
