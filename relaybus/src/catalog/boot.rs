@@ -1,14 +1,12 @@
 //! The startup check for catalogs and modules, which covers what the compiler cannot check. It reports every missing
 //! handler and route in one error, before any I/O.
 
-use std::collections::BTreeSet;
-
 use super::role::Needed;
 use super::{CatalogRole, Contract, EventMeta};
 use crate::engine::Handlers;
 use crate::error::{Error, Result};
 use crate::event::EventType;
-use crate::handler_id::HandlerId;
+use crate::registry::Entry;
 
 /// What was declared to a bus.
 #[derive(Debug, Default)]
@@ -19,9 +17,10 @@ pub(crate) struct Declarations {
     pub(crate) discovers: bool,
 }
 
-/// One line of the error.
-struct Gap {
-    text: String,
+/// The lines of the error.
+#[derive(Default)]
+struct Gaps {
+    lines: Vec<String>,
     misses_handler: bool,
 }
 
@@ -53,27 +52,24 @@ impl Declarations {
         handlers: &Handlers,
         is_left_out: &dyn Fn(&str) -> bool,
     ) -> Result<()> {
-        let (mut gaps, mut seen) = (Vec::new(), BTreeSet::new());
-        let of_roles = self.roles.iter().flat_map(|role| of_role(role, handlers));
+        let mut gaps = Gaps::default();
+        for role in &self.roles {
+            gaps.check_role(role, handlers);
+        }
         // The registry has no order.
         let mut modules: Vec<&Contract> = self.modules.iter().collect();
         modules.sort_by_key(|module| module.name);
-        let of_modules = modules
-            .into_iter()
-            .flat_map(|module| of_module(module, handlers, is_left_out));
-        for gap in of_roles.chain(of_modules) {
-            if seen.insert(gap.text.clone()) {
-                gaps.push(gap);
-            }
+        for module in modules {
+            gaps.check_module(module, handlers, is_left_out);
         }
-        if gaps.is_empty() {
+        if gaps.lines.is_empty() {
             Ok(())
         } else {
             Err(Error::configuration(self.message(&gaps)))
         }
     }
 
-    fn message(&self, gaps: &[Gap]) -> String {
+    fn message(&self, gaps: &Gaps) -> String {
         let is_bare =
             self.modules.is_empty() && self.roles.iter().all(|role| role.needed == Needed::Either);
         let mut message = String::from(if is_bare {
@@ -81,11 +77,11 @@ impl Declarations {
         } else {
             "Catalog events this service does not cover:"
         });
-        for gap in gaps {
+        for line in &gaps.lines {
             message.push_str("\n  - ");
-            message.push_str(&gap.text);
+            message.push_str(line);
         }
-        if gaps.iter().any(|gap| gap.misses_handler) {
+        if gaps.misses_handler {
             message.push_str(if self.discovers {
                 "\nA crate that is never referenced is not linked, so its handlers are not discovered: add \
                  `use the_crate as _;` where you build the bus"
@@ -98,113 +94,86 @@ impl Declarations {
     }
 }
 
-/// What an event has.
-struct Covered {
-    handler: bool,
-    route: bool,
-}
+impl Gaps {
+    fn check_role(&mut self, role: &CatalogRole, handlers: &Handlers) {
+        for event in role.events() {
+            let (name, method) = (name_of(role.catalog, event), event.method);
+            let (has_handler, has_route) =
+                (has_handler(event, handlers), has_route(event, handlers));
+            match role.needed {
+                Needed::Handler if !has_handler => {
+                    self.add_handler(format!(
+                        "{name}: consumed here, needs handler method {method}"
+                    ));
+                }
+                Needed::Route if !has_route => {
+                    let why = if has_handler {
+                        " (a local handler does not deliver it to other services)"
+                    } else {
+                        ""
+                    };
+                    self.add(format!(
+                    "{name}: this service produces the event, but has no route that sends it to a transport{why}"
+                ));
+                }
+                Needed::Either if !has_handler && !has_route => {
+                    self.add_handler(format!("{name}: expected handler method {method}"));
+                }
+                Needed::Handler | Needed::Route | Needed::Either => {}
+            }
+        }
+    }
 
-impl Covered {
-    fn of(event: &EventMeta, handlers: &Handlers) -> Self {
-        let event_type = EventType::from_static(event.event_type);
-        let (all, local) = (
-            handlers.of(&event_type).len(),
-            handlers.local_of(&event_type).len(),
-        );
-        Self {
-            handler: local > 0,
-            route: all > local,
+    fn check_module(
+        &mut self,
+        module: &Contract,
+        handlers: &Handlers,
+        is_left_out: &dyn Fn(&str) -> bool,
+    ) {
+        let is_registered = |id: &str| is_left_out(id) || handlers.by_id.contains_key(id);
+        for part in module.consumes {
+            for event in part.events() {
+                let takes = |entry: &Entry| entry.events.iter().any(|one| one.is(&event.hashed()));
+                if !module
+                    .entries()
+                    .any(|entry| takes(entry) && is_registered(entry.id))
+                {
+                    let name: String = name_of(part.catalog, event);
+                    self.add_handler(format!("{}: {name} has no consumer", module.name));
+                }
+            }
+        }
+        for part in module.produces {
+            for event in part.events().filter(|event| !has_route(event, handlers)) {
+                let name: String = name_of(part.catalog, event);
+                self.add(format!(
+                    "{}: {name} has no route to a transport",
+                    module.name
+                ));
+            }
+        }
+    }
+
+    fn add_handler(&mut self, line: String) {
+        self.misses_handler = true;
+        self.add(line);
+    }
+
+    fn add(&mut self, line: String) {
+        if !self.lines.contains(&line) {
+            self.lines.push(line);
         }
     }
 }
 
-fn of_role(role: &CatalogRole, handlers: &Handlers) -> Vec<Gap> {
-    let gap = |event: &'static EventMeta| {
-        let covered = Covered::of(event, handlers);
-        let name = name_of(role.catalog, event);
-        let method = event.method;
-        let (text, misses_handler) = match role.needed {
-            Needed::Handler if !covered.handler => (
-                format!("{name}: consumed here, needs handler method {method}"),
-                true,
-            ),
-            Needed::Route if !covered.route => {
-                let why = if covered.handler {
-                    " (a local handler does not deliver it to other services)"
-                } else {
-                    ""
-                };
-                (
-                    format!(
-                        "{name}: this service produces the event, but has no route that sends it to a transport{why}"
-                    ),
-                    false,
-                )
-            }
-            Needed::Either if !covered.handler && !covered.route => {
-                (format!("{name}: expected handler method {method}"), true)
-            }
-            Needed::Handler | Needed::Route | Needed::Either => return None,
-        };
-        Some(Gap {
-            text,
-            misses_handler,
-        })
-    };
-    role.events().filter_map(gap).collect()
+fn has_handler(event: &EventMeta, handlers: &Handlers) -> bool {
+    let event_type = EventType::from_static(event.event_type);
+    !handlers.local_of(&event_type).is_empty()
 }
 
-fn of_module(
-    module: &Contract,
-    handlers: &Handlers,
-    is_left_out: &dyn Fn(&str) -> bool,
-) -> Vec<Gap> {
-    let mut gaps = Vec::new();
-    for part in module.consumes {
-        for event in part.events() {
-            let fulfils = |entry: &&crate::registry::Entry| {
-                entry.events.iter().any(|one| one.is(&event.hashed()))
-            };
-            let is_registered = |id: &str| {
-                is_left_out(id)
-                    || handlers
-                        .by_id
-                        .contains_key(&HandlerId::stored(id.to_owned()))
-            };
-            if !module
-                .entries()
-                .filter(fulfils)
-                .any(|entry| is_registered(entry.id))
-            {
-                let text = format!(
-                    "{}: {} has no consumer",
-                    module.name,
-                    name_of(part.catalog, event)
-                );
-                gaps.push(Gap {
-                    text,
-                    misses_handler: true,
-                });
-            }
-        }
-    }
-    for part in module.produces {
-        for event in part
-            .events()
-            .filter(|event| !Covered::of(event, handlers).route)
-        {
-            let text = format!(
-                "{}: {} has no route to a transport",
-                module.name,
-                name_of(part.catalog, event)
-            );
-            gaps.push(Gap {
-                text,
-                misses_handler: false,
-            });
-        }
-    }
-    gaps
+fn has_route(event: &EventMeta, handlers: &Handlers) -> bool {
+    let event_type = EventType::from_static(event.event_type);
+    handlers.of(&event_type).len() > handlers.local_of(&event_type).len()
 }
 
 fn name_of(catalog: &str, event: &EventMeta) -> String {
