@@ -2,7 +2,7 @@
 //! as far as it can, and the bus checks the rest at startup.
 
 use super::table::TypeTable;
-use super::text::Text;
+use super::text::{MESSAGE, Text, reject};
 use super::{Catalog, EventMeta};
 use crate::event::same;
 use crate::registry::Entry;
@@ -106,10 +106,8 @@ impl ContractPart {
     }
 }
 
-/// The maximum length of the compile error, which is enough to list about twenty events without a handler.
-const MESSAGE: usize = 8192;
-/// What is left of it when no more gaps are listed.
-const RESERVED: usize = 1024;
+/// What is left of the compile error when no more gaps are listed.
+const RESERVED: usize = 2048;
 
 /// Checks that a module has a handler for each event that it consumes from a catalog. This runs at compile time, so a
 /// panic becomes a compile error.
@@ -117,33 +115,25 @@ const RESERVED: usize = 1024;
 /// # Panics
 /// Panics if an event has no handler.
 #[track_caller]
-#[allow(
-    clippy::panic,
-    reason = "evaluated in a const, the panic is the compiler's message"
-)]
 pub const fn consumes<const N: usize>(module: &str, part: &ContractPart, handled: &TypeTable<N>) {
     let mut gaps = Text::<MESSAGE>::new();
     let mut i = 0;
     while i < part.events.len() {
         let event = &part.events[i];
-        if part.has(event) && !handled.has(&event.hashed()) {
-            gaps = if gaps.len() + RESERVED < MESSAGE {
-                gap(gaps, part.catalog, event)
-            } else {
-                gaps
-            };
+        if part.has(event) && !handled.has(&event.hashed()) && gaps.len() + RESERVED < MESSAGE {
+            gaps = gap(gaps, part.catalog, event);
         }
         i += 1;
     }
     if gaps.len() > 0 {
-        let message = Text::<{ MESSAGE + RESERVED }>::new()
-            .with("module `")
-            .with(module)
-            .with("` consumes `")
-            .with(part.catalog)
-            .with("` but has no handler for:")
-            .with(gaps.as_str());
-        panic!("{}", message.as_str());
+        reject(&[
+            "module `",
+            module,
+            "` consumes `",
+            part.catalog,
+            "` but has no handler for:",
+            gaps.as_str(),
+        ]);
     }
 }
 
@@ -167,10 +157,6 @@ const fn gap(gaps: Text<MESSAGE>, catalog: &str, event: &EventMeta) -> Text<MESS
 /// # Panics
 /// Panics if the handler takes any other event.
 #[track_caller]
-#[allow(
-    clippy::panic,
-    reason = "evaluated in a const, the panic is the compiler's message"
-)]
 pub const fn belongs<const N: usize>(handler: &str, entries: &[Entry], consumed: &TypeTable<N>) {
     let mut i = 0;
     while i < entries.len() {
@@ -178,13 +164,13 @@ pub const fn belongs<const N: usize>(handler: &str, entries: &[Entry], consumed:
         let mut j = 0;
         while j < events.len() {
             if !consumed.has(&events[j]) {
-                let message = Text::<MESSAGE>::new()
-                    .with("`")
-                    .with(handler)
-                    .with("` handles `")
-                    .with(events[j].name)
-                    .with("`, which is not in the module's `consumes` list: list a `#[catalog]` enum that contains the event (it can be private), or move the handler to the builder's `.handlers(..)`; if the catalog is already listed, add the variant to its entry");
-                panic!("{}", message.as_str());
+                reject(&[
+                    "`",
+                    handler,
+                    "` handles `",
+                    events[j].name,
+                    "`, which is not in the module's `consumes` list: list a `#[catalog]` enum that contains the event (it can be private), or move the handler to the builder's `.handlers(..)`; if the catalog is already listed, add the variant to its entry",
+                ]);
             }
             j += 1;
         }

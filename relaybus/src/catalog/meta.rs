@@ -1,8 +1,7 @@
 //! Compile-time metadata about the events of a catalog.
 
 use super::MemberOf;
-use super::text::Text;
-use crate::event::{EventType, HashedType, PayloadReader, RustName, same};
+use crate::event::{EventType, HashedType, PayloadReader, RustName};
 use crate::store::TypeRef;
 
 impl HashedType {
@@ -84,62 +83,5 @@ impl EventMeta {
             reader: self.reader,
             rust_name: self.rust_name,
         }
-    }
-}
-
-/// Length of the longest message of a check: two variants and an event type.
-const MESSAGE: usize = 2048;
-
-#[track_caller]
-#[allow(
-    clippy::panic,
-    reason = "evaluated in a const, the panic is the compiler's message"
-)]
-pub(super) const fn refuse_type(event: &EventMeta, earlier: &EventMeta) -> ! {
-    let message = Text::<MESSAGE>::new()
-        .with("`")
-        .with(event.name)
-        .with("` has the event type `")
-        .with(event.event_type)
-        .with("`, and so does `")
-        .with(earlier.name)
-        .with("`: each event in a catalog needs its own event type");
-    panic!("{}", message.as_str());
-}
-
-#[track_caller]
-#[allow(
-    clippy::panic,
-    reason = "evaluated in a const, the panic is the compiler's message"
-)]
-pub(super) const fn refuse_former(event: &EventMeta, former: &str, other: &EventMeta) -> ! {
-    let message = Text::<MESSAGE>::new()
-        .with("`")
-        .with(event.name)
-        .with("` was formerly `")
-        .with(former)
-        .with("`, which is also a current or former event type of `")
-        .with(other.name)
-        .with(
-            "`: a name can belong to only one event in a catalog, so remove it from `formerly` or remove one \
-             of the two events",
-        );
-    panic!("{}", message.as_str());
-}
-
-#[track_caller]
-#[allow(
-    clippy::panic,
-    reason = "evaluated in a const, the panic is the compiler's message"
-)]
-pub(super) const fn check_wire(other: &EventMeta, wire: &str) {
-    if same(other.event_type, wire) {
-        let message = Text::<MESSAGE>::new()
-            .with("the wire name `")
-            .with(wire)
-            .with("` is the event type of `")
-            .with(other.name)
-            .with("`, so broker messages for the two events would carry the same name: choose another name in `#[wire(..)]`");
-        panic!("{}", message.as_str());
     }
 }

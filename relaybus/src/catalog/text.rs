@@ -1,6 +1,23 @@
 //! Text that is put together while constants are evaluated: what the compiler's
 //! messages are made of.
 
+/// The maximum length of a compile error, which is enough to list about twenty events without a handler.
+pub(super) const MESSAGE: usize = 9216;
+
+/// Fails the evaluation of a constant. The compiler shows the joined `parts`, at the outermost caller that is tracked.
+#[track_caller]
+#[allow(
+    clippy::panic,
+    reason = "evaluated in a const, the panic is the compiler's message"
+)]
+pub(super) const fn reject(mut parts: &[&str]) -> ! {
+    let mut message = Text::<MESSAGE>::new();
+    while let [part, rest @ ..] = parts {
+        (message, parts) = (message.with(part), rest);
+    }
+    panic!("{}", message.as_str());
+}
+
 /// Text of at most `N` bytes; what is longer is cut.
 pub(super) struct Text<const N: usize> {
     bytes: [u8; N],
@@ -21,11 +38,8 @@ impl<const N: usize> Text<N> {
         if more.len() > N - self.len {
             return self;
         }
-        let mut i = 0;
-        while i < more.len() {
-            self.bytes[self.len + i] = more[i];
-            i += 1;
-        }
+        let free: &mut [u8] = self.bytes.split_at_mut(self.len).1;
+        free.split_at_mut(more.len()).0.copy_from_slice(more);
         self.len += more.len();
         self
     }
