@@ -133,7 +133,7 @@ impl Gaps {
         let is_registered = |id: &str| is_left_out(id) || handlers.by_id.contains_key(id);
         for part in module.consumes {
             for event in part.events() {
-                let takes = |entry: &Entry| entry.events.iter().any(|one| one.is(&event.hashed()));
+                let takes = |entry: &Entry| entry.events.iter().any(|one| one.is(&event.hashed));
                 if !module
                     .entries()
                     .any(|entry| takes(entry) && is_registered(entry.id))

@@ -120,7 +120,7 @@ pub const fn consumes<const N: usize>(module: &str, part: &ContractPart, handled
     let mut i = 0;
     while i < part.events.len() {
         let event = &part.events[i];
-        if part.has(event) && !handled.has(&event.hashed()) && gaps.len() + RESERVED < MESSAGE {
+        if part.has(event) && !handled.has(&event.hashed) && gaps.len() + RESERVED < MESSAGE {
             gaps = gap(gaps, part.catalog, event);
         }
         i += 1;

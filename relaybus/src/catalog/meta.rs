@@ -1,8 +1,7 @@
 //! Compile-time metadata about the events of a catalog.
 
 use super::MemberOf;
-use crate::event::{EventType, HashedType, PayloadReader, RustName};
-use crate::store::TypeRef;
+use crate::event::{EventType, HashedType};
 
 impl HashedType {
     /// Returns the hashed type name of the event `E`, and makes the compiler check that `E` is in the catalog `C`. Used
@@ -21,21 +20,14 @@ pub struct EventMeta {
     pub name: &'static str,
     /// The event type, such as `order.placed.v1`.
     pub event_type: &'static str,
-    /// The 64-bit FNV-1a hash of the event type.
-    pub hash: u64,
     /// Previous names of the event type.
     pub formerly: &'static [EventType],
-    /// Whether events of this type have a priority or a tenant.
-    pub is_scheduled: bool,
-    reader: Option<PayloadReader>,
-    rust_name: RustName,
+    pub(super) hashed: HashedType,
     /// The name of the event's method in the handler trait, such as `on_order_placed`.
     pub method: &'static str,
     /// The custom name that identifies this event in broker messages, as set with `#[wire("..")]`. If it is `None`,
     /// messages identify the event by its event type.
     pub wire: Option<&'static str>,
-    /// The event's Rust type.
-    pub rust_type: TypeRef,
     /// The event's Rust type, as written in the source code of the catalog enum.
     pub spelled: &'static str,
 }
@@ -49,39 +41,15 @@ impl EventMeta {
         method: &'static str,
         wire: Option<&'static str>,
     ) -> Self {
-        let HashedType {
-            name: event_type,
-            hash,
-            formerly,
-            is_scheduled,
-            reader,
-            rust_name,
-        } = HashedType::of::<E>();
+        let hashed: HashedType = HashedType::of::<E>();
         Self {
             name,
-            event_type,
-            hash,
-            formerly,
-            is_scheduled,
-            reader,
-            rust_name,
+            event_type: hashed.name,
+            formerly: hashed.formerly,
+            hashed,
             method,
             wire,
-            rust_type: TypeRef::of::<E>(),
             spelled,
-        }
-    }
-
-    /// Returns the event type together with its hash.
-    #[must_use]
-    pub const fn hashed(&self) -> HashedType {
-        HashedType {
-            name: self.event_type,
-            hash: self.hash,
-            formerly: self.formerly,
-            is_scheduled: self.is_scheduled,
-            reader: self.reader,
-            rust_name: self.rust_name,
         }
     }
 }

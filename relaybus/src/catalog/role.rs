@@ -149,7 +149,7 @@ impl CatalogRole {
     pub(crate) fn events(&self) -> impl Iterator<Item = &'static EventMeta> {
         let selected = self.selected;
         self.events.iter().filter(move |event| {
-            selected.is_none_or(|selected| selected.iter().any(|one| one.is(&event.hashed())))
+            selected.is_none_or(|selected| selected.iter().any(|one| one.is(&event.hashed)))
         })
     }
 
@@ -159,7 +159,7 @@ impl CatalogRole {
         selected
             .iter()
             .enumerate()
-            .find(|(i, event)| selected[..*i].contains(event))
+            .find(|(i, event)| selected[..*i].iter().any(|one| one.is(event)))
             .map(|(_, event)| event)
     }
 }

@@ -113,7 +113,7 @@ impl<C: Catalog> CatalogRoute<C> {
         let own = self
             .wire
             .iter()
-            .rfind(|(named, _)| named.is(&event.hashed()))
+            .rfind(|(named, _)| named.is(&event.hashed))
             .map(|(_, name)| name.as_str());
         own.or(event.wire)
     }
@@ -180,7 +180,7 @@ impl<C: Catalog> From<CatalogRoute<C>> for Routes {
             }
             routes[index]
                 .events
-                .push(TakenType::routed(event_type, &event.hashed()));
+                .push(TakenType::routed(event_type, &event.hashed));
         }
         Self { routes, fault }
     }
@@ -196,7 +196,7 @@ fn fault_of(role: &CatalogRole, wire: &[(HashedType, String)]) -> Option<Error> 
     }
     let unknown: Vec<String> = wire
         .iter()
-        .filter(|(named, _)| !role.events().any(|event| event.hashed().is(named)))
+        .filter(|(named, _)| !role.events().any(|event| event.hashed.is(named)))
         .map(|(named, name)| format!("  - {} (wire name `{name}`)", named.name))
         .collect();
     (!unknown.is_empty()).then(|| Error::UnknownCatalogEvent {
@@ -210,7 +210,7 @@ fn fault_of(role: &CatalogRole, wire: &[(HashedType, String)]) -> Option<Error> 
 
 /// The error of a route that would send one key's events to several destinations.
 fn split_keys(role: &CatalogRole) -> Option<Error> {
-    let has_key = |event: &&EventMeta| event.hashed().reader.is_some_and(|reader| reader.has_key);
+    let has_key = |event: &&EventMeta| event.hashed.reader.is_some_and(|reader| reader.has_key);
     let mut keyed = role.events().filter(has_key);
     let (one, other) = (keyed.next()?.event_type, keyed.next()?.event_type);
     Some(Error::configuration(format!(

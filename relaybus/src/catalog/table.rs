@@ -31,7 +31,7 @@ impl<const SLOTS: usize> CatalogTable<SLOTS> {
         let mut i = 0;
         while i < C::EVENTS.len() {
             variants.insert(HashedType::named(C::EVENTS[i].name), i);
-            types.insert(C::EVENTS[i].hashed(), i);
+            types.insert(C::EVENTS[i].hashed, i);
             i += 1;
         }
         i = 0;
@@ -52,7 +52,7 @@ impl<const SLOTS: usize> CatalogTable<SLOTS> {
         let Some(place) = self.variants.find(&HashedType::named(name)) else {
             return None;
         };
-        match self.types.find(&C::EVENTS[place].hashed()) {
+        match self.types.find(&C::EVENTS[place].hashed) {
             Some(first) => Some((place, first)),
             None => None,
         }
@@ -116,7 +116,7 @@ impl<const SLOTS: usize> TypeTable<SLOTS> {
             let mut j = 0;
             while j < parts[i].events.len() {
                 if parts[i].has(&parts[i].events[j]) {
-                    table.insert(parts[i].events[j].hashed(), i);
+                    table.insert(parts[i].events[j].hashed, i);
                 }
                 j += 1;
             }

@@ -7,7 +7,7 @@ use super::{Event, EventType, PayloadReader};
 ///
 /// The checks compare hashes before names to keep compilation fast: a module with 500 events and 1,000 handlers needs
 /// half a million comparisons.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug)]
 #[non_exhaustive]
 pub struct HashedType {
     /// The event type.
@@ -23,7 +23,7 @@ pub struct HashedType {
     pub(crate) rust_name: RustName,
 }
 
-/// The name of the Rust type that declares an event type, if there is one. All values are equal, because it does not identify the event type.
+/// The name of the Rust type that declares an event type, if there is one.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct RustName(Option<fn() -> &'static str>);
 
@@ -39,14 +39,6 @@ impl RustName {
         self.full()?.split('<').next()?.rsplit("::").next()
     }
 }
-
-impl PartialEq for RustName {
-    fn eq(&self, _: &Self) -> bool {
-        true
-    }
-}
-
-impl Eq for RustName {}
 
 impl HashedType {
     /// A name by itself.

@@ -35,15 +35,6 @@ impl PayloadReader {
     }
 }
 
-/// Ignores the function, because one function can have several addresses.
-impl PartialEq for PayloadReader {
-    fn eq(&self, other: &Self) -> bool {
-        (self.has_key, self.is_scheduled) == (other.has_key, other.is_scheduled)
-    }
-}
-
-impl Eq for PayloadReader {}
-
 /// Does not validate the event: an invalid one needs its key too, so that its dead letter can park that key.
 fn read<E: Event>(payload: &str) -> Option<Declared> {
     let Ok(event) = &serde_json::from_str::<E>(payload) else {

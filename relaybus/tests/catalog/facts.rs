@@ -1,6 +1,5 @@
 //! A catalog's metadata about its events, and decoding an envelope into the catalog's enum.
 
-use relaybus::store::TypeRef;
 use relaybus::{
     Envelope,
     catalog::Catalog,
@@ -50,12 +49,7 @@ fn a_catalog_lists_the_name_type_method_and_wire_name_of_each_event() {
             ),
         ]
     );
-    assert_eq!(
-        OrderEvents::EVENTS[0].rust_type,
-        TypeRef::of::<OrderPlaced>()
-    );
     assert_eq!(OrderEvents::EVENTS[0].spelled, "OrderPlaced");
-    assert_ne!(OrderEvents::EVENTS[0].hash, OrderEvents::EVENTS[1].hash);
 }
 
 #[test]

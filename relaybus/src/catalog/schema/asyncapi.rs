@@ -164,7 +164,7 @@ impl AsyncApi {
         for event in described::<C>() {
             if !role
                 .events()
-                .any(|selected| selected.hashed().is(&event.meta.hashed()))
+                .any(|selected| selected.hashed.is(&event.meta.hashed))
             {
                 continue;
             }
