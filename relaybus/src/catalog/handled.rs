@@ -8,9 +8,7 @@ use crate::context::HandlerContext;
 use crate::envelope::Envelope;
 use crate::error::{BoxError, Result};
 use crate::event::HashedType;
-use crate::registry::{
-    CallFn, ConsumerOptions, DecodeFn, Entry, FromDelivery, Needs, Parts, decode_any,
-};
+use crate::registry::{CallFn, ConsumerOptions, Entry, FromDelivery, Needs, Parts, decode_any};
 use crate::store::TypeRef;
 
 /// The return type of the handler methods that `#[catalog]` generates, one per event. You can use `?` on any error in
@@ -39,54 +37,27 @@ pub enum Directly {}
 #[derive(Debug)]
 pub struct InTransaction<H>(PhantomData<fn() -> H>);
 
-/// Describes one method of a catalog's handler trait: the event that it handles, and how the bus calls it.
+/// Describes one method of a catalog's handler trait: the event that it handles, and how the bus calls it. The entry's id is
+/// the method's name, such as `on_order_placed`, with which the handler id ends.
 #[derive(Clone, Copy, Debug)]
-#[non_exhaustive]
-pub struct CatalogEntry {
-    /// The handler method's name, such as `on_order_placed`. The handler id ends with this name.
-    pub method: &'static str,
-    /// The event.
-    pub events: &'static [HashedType],
-    /// The types of the values that the bus must supply when it calls this handler method: shared state and, for a
-    /// transactional method, the transaction handle.
-    pub needs: &'static [Needs],
-    /// Whether this handler method runs in a database transaction. If it does, the bus marks the delivery as completed
-    /// in the same transaction.
-    pub transactional: bool,
-    /// Decodes the event.
-    pub decode: DecodeFn,
-    /// Calls the method.
-    pub call: CallFn,
-    pub(crate) consumer: TypeRef,
-}
-
-/// The constants of an entry, which depend on its types.
-struct Parameters<T, E, H>(PhantomData<(T, E, H)>);
-
-impl<T: 'static, E: crate::Event, H: 'static> Parameters<T, E, H> {
-    const EVENTS: &'static [HashedType] = &[HashedType::of::<E>()];
-    const DIRECT: &'static [Needs] = &[Needs::Instance(TypeRef::of::<T>()), Needs::Event];
-    const TRANSACTIONAL: &'static [Needs] = &[
-        Needs::Instance(TypeRef::of::<T>()),
-        Needs::Event,
-        Needs::Handle(TypeRef::of::<H>()),
-    ];
-}
+pub struct CatalogEntry(pub(super) Entry);
 
 impl CatalogEntry {
     /// Creates the entry for a non-transactional handler: the method of `T` that handles the event `E`. Used by
     /// generated code.
     #[must_use]
     pub const fn of<C, E: MemberOf<C>, T: 'static>(method: &'static str, call: CallFn) -> Self {
-        Self {
-            method,
-            events: Parameters::<T, E, ()>::EVENTS,
-            needs: Parameters::<T, E, ()>::DIRECT,
-            transactional: false,
+        let events: &'static [HashedType] = const { &[HashedType::of::<E>()] };
+        Self(Entry {
+            id: method,
+            event: events[0].name,
+            events,
+            needs: const { &[Needs::Instance(TypeRef::of::<T>()), Needs::Event] },
             decode: decode_any::<E>,
             call,
             consumer: TypeRef::of::<(T, E)>(),
-        }
+            ..Entry::NOTHING
+        })
     }
 
     /// Creates the entry for a transactional handler: the method of `T` that handles the event `E`. The method receives
@@ -96,12 +67,18 @@ impl CatalogEntry {
         method: &'static str,
         call: CallFn,
     ) -> Self {
-        Self {
-            needs: Parameters::<T, E, H>::TRANSACTIONAL,
+        Self(Entry {
+            needs: const {
+                &[
+                    Needs::Instance(TypeRef::of::<T>()),
+                    Needs::Event,
+                    Needs::Handle(TypeRef::of::<H>()),
+                ]
+            },
             transactional: true,
             consumer: TypeRef::of::<(T, E, H)>(),
-            ..Self::of::<C, E, T>(method, call)
-        }
+            ..Self::of::<C, E, T>(method, call).0
+        })
     }
 }
 
@@ -149,23 +126,6 @@ const MAX_ID: usize = 255;
 /// A handler id of the form `<prefix>.<method>`, built at compile time.
 pub struct CatalogId(Text<MAX_ID>);
 
-impl std::fmt::Debug for CatalogId {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str(self.0.as_str())
-    }
-}
-
-impl CatalogId {
-    #[track_caller]
-    const fn new(prefix: &str, method: &str) -> Self {
-        assert!(
-            prefix.len() + 1 + method.len() <= MAX_ID,
-            "a handler id (the prefix plus the method name) is longer than 255 bytes: use a shorter `prefix`"
-        );
-        Self(Text::new().with(prefix).with(".").with(method))
-    }
-}
-
 /// Returns one handler id for each of the first `N` entries of `events`. The code that `#[consumers]` generates calls
 /// this function at compile time, so you do not need to call it yourself.
 ///
@@ -181,7 +141,12 @@ pub const fn ids<const N: usize>(prefix: &str, events: &[EventMeta]) -> [Catalog
     let mut ids = [const { CatalogId(Text::new()) }; N];
     let mut i = 0;
     while i < N {
-        ids[i] = CatalogId::new(prefix, events[i].method);
+        let method: &str = events[i].method;
+        assert!(
+            prefix.len() + 1 + method.len() <= MAX_ID,
+            "a handler id (the prefix plus the method name) is longer than 255 bytes: use a shorter `prefix`"
+        );
+        ids[i] = CatalogId(Text::new().with(prefix).with(".").with(method));
         i += 1;
     }
     ids
@@ -199,30 +164,11 @@ pub const fn entries<const N: usize>(
     let mut entries = [Entry::NOTHING; N];
     let mut i = 0;
     while i < N {
-        let CatalogEntry {
-            events,
-            needs,
-            transactional,
-            decode,
-            call,
-            consumer,
-            ..
-        } = handlers[i];
-        let event = events[0].name;
         entries[i] = Entry {
-            takes_batch: false,
             id: ids[i].0.as_str(),
-            event,
-            events,
-            needs,
-            transactional,
             options,
-            decode,
-            call,
             location,
-            consumer,
-            has_derived_id: false,
-            path: "",
+            ..handlers[i].0
         };
         i += 1;
     }
