@@ -8,18 +8,16 @@ use crate::error::{Error, Result};
 use crate::event::{EventType, HashedType, TakenType};
 use crate::on_dead::OnDead;
 use crate::retry::RetryOverrides;
-use crate::transport::{DEFAULT_ROUTE_TIMEOUT, Route, WireType};
+use crate::transport::{Route, WireType};
 
 /// A route that sends the events of a catalog to a transport. Create it with [`Route::catalog`] and pass it to
 /// `RelayBusBuilder::route`.
 #[must_use = "a route has no effect until you pass it to the bus builder"]
 pub struct CatalogRoute<C: Catalog> {
-    role: Role<C, Produce>,
-    transport: String,
+    pub(super) role: Role<C, Produce>,
+    /// The transport and the settings of each route that this becomes.
+    shared: Route,
     destination: Option<String>,
-    retry: RetryOverrides,
-    timeout: Duration,
-    on_dead: OnDead,
     wire: Vec<(HashedType, String)>,
 }
 
@@ -27,11 +25,8 @@ impl<C: Catalog> Clone for CatalogRoute<C> {
     fn clone(&self) -> Self {
         Self {
             role: self.role,
-            transport: self.transport.clone(),
+            shared: self.shared.clone(),
             destination: self.destination.clone(),
-            retry: self.retry,
-            timeout: self.timeout,
-            on_dead: self.on_dead,
             wire: self.wire.clone(),
         }
     }
@@ -41,7 +36,7 @@ impl<C: Catalog> std::fmt::Debug for CatalogRoute<C> {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("CatalogRoute")
             .field("catalog", &C::NAME)
-            .field("transport", &self.transport)
+            .field("transport", &self.shared.transport)
             .field("destination", &self.destination)
             .field("wire", &self.wire)
             .finish_non_exhaustive()
@@ -65,11 +60,8 @@ impl Route {
     ) -> CatalogRoute<C> {
         CatalogRoute {
             role,
-            transport: transport.into(),
+            shared: Route::to(transport, ""),
             destination: None,
-            retry: RetryOverrides::NONE,
-            timeout: DEFAULT_ROUTE_TIMEOUT,
-            on_dead: OnDead::Park,
             wire: Vec::new(),
         }
     }
@@ -85,19 +77,19 @@ impl<C: Catalog> CatalogRoute<C> {
 
     /// Overrides retry settings, like [`Route::retry`].
     pub fn retry(mut self, retry: RetryOverrides) -> Self {
-        self.retry = retry;
+        self.shared.retry = retry;
         self
     }
 
     /// Sets the timeout for each attempt to send to the broker. Defaults to 30 s.
     pub fn timeout(mut self, timeout: Duration) -> Self {
-        self.timeout = timeout;
+        self.shared.timeout = timeout;
         self
     }
 
     /// Sets whether a dead letter blocks the later events of its ordering key. Defaults to [`OnDead::Park`].
     pub fn on_dead(mut self, on_dead: OnDead) -> Self {
-        self.on_dead = on_dead;
+        self.shared.on_dead = on_dead;
         self
     }
 
@@ -118,17 +110,9 @@ impl<C: Catalog> CatalogRoute<C> {
         own.or(event.wire)
     }
 
-    #[cfg(feature = "schema")]
-    pub(crate) fn role(&self) -> Role<C, Produce> {
-        self.role
-    }
-
-    #[cfg(feature = "schema")]
-    pub(crate) fn destination_of(&self, event: &EventMeta) -> String {
-        self.destination
-            .as_deref()
-            .unwrap_or(event.event_type)
-            .to_owned()
+    /// The destination to which it sends an event.
+    pub(super) fn destination_of(&self, event: &EventMeta) -> &str {
+        self.destination.as_deref().unwrap_or(event.event_type)
     }
 }
 
@@ -158,17 +142,16 @@ impl<C: Catalog> From<CatalogRoute<C>> for Routes {
         }
         let mut routes: Vec<Route> = Vec::new();
         for event in role.events() {
-            let destination = route.destination.as_deref().unwrap_or(event.event_type);
+            let destination = route.destination_of(event);
             let shared = routes
                 .iter()
                 .position(|other| other.destination == destination);
             let index = shared.unwrap_or_else(|| {
-                let mut one = Route::to(route.transport.as_str(), destination)
-                    .retry(route.retry)
-                    .timeout(route.timeout)
-                    .on_dead(route.on_dead);
-                one.catalog = Some(role.catalog);
-                routes.push(one);
+                routes.push(Route {
+                    destination: destination.to_owned(),
+                    catalog: Some(role.catalog),
+                    ..route.shared.clone()
+                });
                 routes.len() - 1
             });
             let event_type = EventType::from_static(event.event_type);

@@ -60,10 +60,8 @@ pub enum MessageHeaders {
 #[derive(Debug)]
 struct Channel {
     key: String,
-    /// Messages by their key.
-    messages: Vec<String>,
-    sent: Vec<String>,
-    received: Vec<String>,
+    /// The keys of the messages for each action, which is `send` or `receive`.
+    actions: BTreeMap<&'static str, Vec<String>>,
 }
 
 #[derive(Debug)]
@@ -72,13 +70,6 @@ struct Message {
     event_type: &'static str,
     wire: String,
     json: Value,
-}
-
-/// What the service does with a channel.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Action {
-    Send,
-    Receive,
 }
 
 impl AsyncApi {
@@ -122,22 +113,21 @@ impl AsyncApi {
     /// Records in the AsyncAPI document that the service sends a catalog's events to the topic or exchange
     /// `destination`. Pass `produce::<C>()` to select the events of the catalog `C`.
     pub fn sends<C: DescribedCatalog>(
-        mut self,
+        self,
         role: Role<C, Produce>,
         destination: impl Into<String>,
     ) -> Self {
-        let destination = destination.into();
-        self.add(role, Action::Send, |_| destination.clone(), |_| None);
-        self
+        self.route(&Route::catalog(role, "").destination(destination))
     }
 
     /// Records in the AsyncAPI document that the service sends the events of `route`. The destinations and message
     /// names in the document are taken from the route.
     pub fn route<C: DescribedCatalog>(mut self, route: &CatalogRoute<C>) -> Self {
-        let destination = |event: &DescribedEvent| route.destination_of(event.meta);
-        self.add(route.role(), Action::Send, destination, |event| {
-            route.wire_name(event.meta).map(str::to_owned)
-        });
+        for event in selected(route.role) {
+            let wire: &str = route.wire_name(event.meta).unwrap_or(event.meta.event_type);
+            let message: String = self.message(C::NAME, event, wire.to_owned());
+            self.add("send", route.destination_of(event.meta), message);
+        }
         self
     }
 
@@ -148,52 +138,24 @@ impl AsyncApi {
         role: Role<C, Consume>,
         destination: impl Into<String>,
     ) -> Self {
-        let destination = destination.into();
-        self.add(role, Action::Receive, |_| destination.clone(), |_| None);
+        let destination: String = destination.into();
+        for event in selected(role) {
+            let message: String = self.message(C::NAME, event, event.wire_name().to_owned());
+            self.add("receive", &destination, message);
+        }
         self
     }
 
-    fn add<C: DescribedCatalog, K: RoleKind>(
-        &mut self,
-        role: Role<C, K>,
-        action: Action,
-        destination: impl Fn(&DescribedEvent) -> String,
-        wire: impl Fn(&DescribedEvent) -> Option<String>,
-    ) {
-        let role = CatalogRole::from(role);
-        for event in described::<C>() {
-            if !role
-                .events()
-                .any(|selected| selected.hashed.is(&event.meta.hashed))
-            {
-                continue;
-            }
-            let wire = wire(&event).unwrap_or_else(|| event.wire_name().to_owned());
-            let message = self.message(role.catalog, event, wire);
-            let channel = self.channel(destination(&event));
-            let uses = if action == Action::Send {
-                &mut channel.sent
-            } else {
-                &mut channel.received
-            };
-            for list in [uses, &mut channel.messages] {
-                if !list.contains(&message) {
-                    list.push(message.clone());
-                }
-            }
-        }
-    }
-
-    fn channel(&mut self, address: String) -> &mut Channel {
+    /// Lists a message under an action of the channel at `address`.
+    fn add(&mut self, action: &'static str, address: &str, message: String) {
         let taken = |key: &str| self.channels.values().any(|channel| channel.key == key);
-        let key = unique(&usable_as_key(&address), taken);
-        let channel = || Channel {
-            key,
-            messages: Vec::new(),
-            sent: Vec::new(),
-            received: Vec::new(),
-        };
-        self.channels.entry(address).or_insert_with(channel)
+        let (key, actions) = (unique(&usable_as_key(address), taken), BTreeMap::new());
+        let channel = self.channels.entry(address.to_owned());
+        let channel: &mut Channel = channel.or_insert(Channel { key, actions });
+        let messages: &mut Vec<String> = channel.actions.entry(action).or_default();
+        if !messages.contains(&message) {
+            messages.push(message);
+        }
     }
 
     /// The key of an event's message, which is made where there is none yet.
@@ -230,28 +192,18 @@ impl AsyncApi {
     #[must_use]
     pub fn to_json(mut self) -> Value {
         let (mut channels, mut operations) = (Map::new(), Map::new());
-        for (address, channel) in &self.channels {
-            let messages = channel.messages.iter().map(|message| {
-                (
-                    message.clone(),
-                    reference(&["components", "messages", message]),
-                )
-            });
-            let messages: Map<String, Value> = messages.collect();
-            channels.insert(
-                channel.key.clone(),
-                json!({ "address": address, "messages": messages }),
-            );
-            for (action, used) in [("send", &channel.sent), ("receive", &channel.received)] {
-                if !used.is_empty() {
-                    let messages: Vec<Value> = used
-                        .iter()
-                        .map(|message| reference(&["channels", &channel.key, "messages", message]))
-                        .collect();
-                    let operation = json!({ "action": action, "channel": reference(&["channels", &channel.key]), "messages": messages });
-                    operations.insert(format!("{action}_{}", channel.key), operation);
+        for (address, Channel { key, actions }) in &self.channels {
+            let mut all: Map<String, Value> = Map::new();
+            for (action, used) in actions {
+                let mut messages: Vec<Value> = Vec::new();
+                for name in used {
+                    all.insert(name.clone(), reference(&["components", "messages", name]));
+                    messages.push(reference(&["channels", key, "messages", name]));
                 }
+                let operation = json!({ "action": action, "channel": reference(&["channels", key]), "messages": messages });
+                operations.insert(format!("{action}_{key}"), operation);
             }
+            channels.insert(key.clone(), json!({ "address": address, "messages": all }));
         }
         let messages: Map<String, Value> = self
             .messages
@@ -269,21 +221,22 @@ impl AsyncApi {
     }
 }
 
+/// The events that a role is about.
+fn selected<C: DescribedCatalog, K: RoleKind>(
+    role: Role<C, K>,
+) -> impl Iterator<Item = DescribedEvent> {
+    let role = CatalogRole::from(role);
+    described::<C>().filter(move |event| role.events().any(|one| one.name == event.meta.name))
+}
+
 fn reference(path: &[&str]) -> Value {
     json!({ "$ref": format!("#/{}", path.join("/")) })
 }
 
 /// A key has letters, digits and `. _ -` only; a destination may have more.
 fn usable_as_key(name: &str) -> String {
-    name.chars()
-        .map(|c| {
-            if c.is_ascii_alphanumeric() || matches!(c, '.' | '_' | '-') {
-                c
-            } else {
-                '_'
-            }
-        })
-        .collect()
+    let is_usable = |c: char| c.is_ascii_alphanumeric() || matches!(c, '.' | '_' | '-');
+    name.replace(|c| !is_usable(c), "_")
 }
 
 fn unique(name: &str, taken: impl Fn(&str) -> bool) -> String {
