@@ -80,6 +80,23 @@ pub struct Change {
     pub affects: Vec<(Audience, String)>,
 }
 
+impl Change {
+    pub(super) fn new(
+        severity: Severity,
+        event: &str,
+        what: String,
+        affects: &[(Audience, &str)],
+    ) -> Self {
+        let affects = affects.iter().map(|&(who, why)| (who, why.to_owned()));
+        Self {
+            severity,
+            event: event.to_owned(),
+            what,
+            affects: affects.collect(),
+        }
+    }
+}
+
 impl fmt::Display for Change {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}: ", self.severity.name())?;

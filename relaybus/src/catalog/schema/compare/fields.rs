@@ -6,7 +6,7 @@ use serde_json::Value;
 use super::change::{Audience, Severity};
 use super::shape::Object;
 use super::walk::{Direction, Walk};
-use super::words::{joined, subject};
+use super::words::{joined, listed, subject};
 
 impl Walk<'_> {
     pub(super) fn fields(&mut self, path: &str, writer: &Object, reader: &Object) {
@@ -60,24 +60,10 @@ impl Walk<'_> {
                 .map(|(_, schema)| schema);
             match (wanted, &reader.additional) {
                 (None, Some(Value::Bool(false))) => {
-                    let wanted: Vec<String> = reader
-                        .patterns
-                        .keys()
-                        .map(|known| format!("`{known}`"))
-                        .collect();
-                    let wanted = if wanted.is_empty() {
-                        "a list of names".to_owned()
-                    } else {
-                        wanted.join(", ")
-                    };
-                    let (old, new) = self.in_time(format!("`{pattern}`"), wanted);
-                    self.breaks(
-                        path,
-                        format!(
-                            "the field names that are allowed in {} changed from {old} to {new}",
-                            subject(path)
-                        ),
-                    );
+                    let wanted: String = listed(reader.patterns.keys(), "a list of names");
+                    let aspect = "field names that are allowed in";
+                    let what = self.changed(aspect, path, &format!("`{pattern}`"), &wanted);
+                    self.breaks(path, what);
                 }
                 (Some(wanted), _) | (None, Some(wanted)) => {
                     self.node(&format!("{path}{{}}"), given, wanted)
@@ -101,22 +87,14 @@ impl Walk<'_> {
             match (&writer.additional, self.direction) {
                 (Some(given), _) if is_map => self.node(&field, given, wanted),
                 (_, Direction::OldToNew) => {
-                    self.report(
-                        &field,
-                        format!("the optional field `{field}` was added"),
-                        Severity::Compatible,
-                        vec![],
-                    );
+                    let what = format!("the optional field `{field}` was added");
+                    self.report(&field, what, Severity::Compatible, &[]);
                 }
                 (_, Direction::NewToDeployed) => {
                     let why = "these consumers can decode the new events, but the removed field will always be missing";
-                    let affects = vec![(Audience::DeployedConsumers, why.to_owned())];
-                    self.report(
-                        &field,
-                        format!("the field `{field}` was removed"),
-                        Severity::Breaking,
-                        affects,
-                    );
+                    let what = format!("the field `{field}` was removed");
+                    let affects = [(Audience::DeployedConsumers, why)];
+                    self.report(&field, what, Severity::Breaking, &affects);
                 }
             }
         }
@@ -141,12 +119,8 @@ impl Walk<'_> {
             (None, true) if given.is_none() && self.direction == Direction::OldToNew => {
                 let what = format!("{} now rejects unknown fields", subject(path));
                 let why = "upgraded consumers reject events that contain a field that is not in their schema";
-                self.report(
-                    path,
-                    what,
-                    Severity::Caution,
-                    vec![(Audience::LaterPublishers, why.to_owned())],
-                );
+                let affects = [(Audience::LaterPublishers, why)];
+                self.report(path, what, Severity::Caution, &affects);
             }
             (None, _) => {}
         }

@@ -6,6 +6,7 @@ use serde_json::Value;
 
 use super::shape::{Alternative, Object};
 use super::walk::Walk;
+use super::words::listed;
 
 /// What tells a variant from the others.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -84,10 +85,10 @@ impl Walk<'_> {
             }
             (None, Tag::None) => match reads.get(index).filter(|(_, other)| *other == Tag::None) {
                 Some((wanted, _)) => self.object(path, given, wanted),
-                None => self.case(
-                    path,
-                    &format!("the alternative with {}", fields_in_words(given)),
-                ),
+                None => {
+                    let fields: String = listed(given.properties.keys(), "no fields");
+                    self.case(path, &format!("the alternative with {fields}"));
+                }
             },
         }
     }
@@ -126,18 +127,5 @@ impl Object {
             .next()
             .filter(|_| self.is_external())
             .cloned()
-    }
-}
-
-fn fields_in_words(object: &Object) -> String {
-    let names: Vec<String> = object
-        .properties
-        .keys()
-        .map(|name| format!("`{name}`"))
-        .collect();
-    if names.is_empty() {
-        "no fields".to_owned()
-    } else {
-        names.join(", ")
     }
 }

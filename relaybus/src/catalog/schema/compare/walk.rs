@@ -27,7 +27,7 @@ pub(super) struct Finding {
     pub(super) path: String,
     pub(super) what: String,
     pub(super) severity: Severity,
-    pub(super) affects: Vec<(Audience, String)>,
+    pub(super) affects: Vec<(Audience, &'static str)>,
 }
 
 /// What consumers already deployed get from publishers of the new contract.
@@ -101,7 +101,7 @@ impl<'s> Walk<'s> {
             path: String::new(),
             what: format!("the payload changed, and {}", Self::limits()),
             severity: Severity::Breaking,
-            affects: vec![(Audience::DeployedConsumers, why.to_owned())],
+            affects: vec![(Audience::DeployedConsumers, why)],
         }
     }
 
@@ -113,39 +113,30 @@ impl<'s> Walk<'s> {
         }
     }
 
-    /// The words for a change in the writer, or for the opposite one.
-    fn seen_from<'w>(&self, new: &'w str, old: &'w str) -> &'w str {
-        match self.direction {
-            Direction::NewToDeployed => new,
-            Direction::OldToNew => old,
-        }
+    /// Says how an `aspect` of the value at `path` has changed, from its descriptions on both sides.
+    pub(super) fn changed(&self, aspect: &str, path: &str, writer: &str, reader: &str) -> String {
+        let (old, new) = self.in_time(writer, reader);
+        format!("the {aspect} {} changed from {old} to {new}", subject(path))
     }
 
-    fn affects(&self) -> Vec<(Audience, String)> {
+    fn affects(&self) -> &'static [(Audience, &'static str)] {
         match self.direction {
-            Direction::NewToDeployed => {
-                vec![(Audience::DeployedConsumers, NOT_DECODED_NEW.to_owned())]
-            }
-            Direction::OldToNew => vec![
-                (Audience::StoredEvents, NOT_DECODED_STORED.to_owned()),
-                (Audience::DeployedPublishers, NOT_DECODED_SENT.to_owned()),
+            Direction::NewToDeployed => &[(Audience::DeployedConsumers, NOT_DECODED_NEW)],
+            Direction::OldToNew => &[
+                (Audience::StoredEvents, NOT_DECODED_STORED),
+                (Audience::DeployedPublishers, NOT_DECODED_SENT),
             ],
         }
     }
 
     pub(super) fn breaks(&mut self, path: &str, what: String) {
-        let affects = self.affects();
-        self.report(path, what, Severity::Breaking, affects);
+        self.report(path, what, Severity::Breaking, self.affects());
     }
 
     /// What the reader decodes, but not all of it.
-    fn loses(&mut self, path: &str, what: String, why: &str) {
-        let mut affects = self.affects();
-        affects.truncate(1);
-        affects
-            .iter_mut()
-            .for_each(|(_, said)| why.clone_into(said));
-        self.report(path, what, Severity::Caution, affects);
+    fn loses(&mut self, path: &str, what: String, why: &'static str) {
+        let (readers, _) = self.affects()[0];
+        self.report(path, what, Severity::Caution, &[(readers, why)]);
     }
 
     pub(super) fn report(
@@ -153,13 +144,13 @@ impl<'s> Walk<'s> {
         path: &str,
         what: String,
         severity: Severity,
-        affects: Vec<(Audience, String)>,
+        affects: &[(Audience, &'static str)],
     ) {
         self.found.push(Finding {
             path: path.to_owned(),
             what,
             severity,
-            affects,
+            affects: affects.to_vec(),
         });
     }
 
@@ -227,9 +218,10 @@ impl<'s> Walk<'s> {
         for (index, alternative) in writes.iter().enumerate() {
             match alternative {
                 Alternative::Null if !reads.contains(&Alternative::Null) => {
-                    let what = self
-                        .seen_from("may be null now", "may no longer be null")
-                        .to_owned();
+                    let what: &str = match self.direction {
+                        Direction::NewToDeployed => "may be null now",
+                        Direction::OldToNew => "may no longer be null",
+                    };
                     self.breaks(path, format!("{} {what}", subject(path)));
                 }
                 Alternative::Values(values) => self.values(path, values, reads),
@@ -311,24 +303,17 @@ impl<'s> Walk<'s> {
             Direction::OldToNew => self.breaks(path, format!("{case} of {place} was removed")),
             Direction::NewToDeployed => {
                 let why = "they cannot decode events that contain it: upgrade consumers before any publisher sends it";
-                let affects = vec![(Audience::DeployedConsumers, why.to_owned())];
-                self.report(
-                    path,
-                    format!("{case} of {place} was added"),
-                    Severity::Caution,
-                    affects,
-                );
+                let what = format!("{case} of {place} was added");
+                let affects = [(Audience::DeployedConsumers, why)];
+                self.report(path, what, Severity::Caution, &affects);
             }
         }
     }
 
     fn number(&mut self, path: &str, number: &Number, wanted: &Number) {
         if number.range.0 < wanted.range.0 || number.range.1 > wanted.range.1 {
-            let (old, new) = self.in_time(range_in_words(number), range_in_words(wanted));
-            self.breaks(
-                path,
-                format!("the range of {} changed from {old} to {new}", subject(path)),
-            );
+            let (given, wanted) = (range_in_words(number), range_in_words(wanted));
+            self.breaks(path, self.changed("range of", path, &given, &wanted));
         }
         let is = |number: &Number, format: &str| {
             number.rules.get("format").is_some_and(|it| it == format)
@@ -339,11 +324,7 @@ impl<'s> Walk<'s> {
             others.remove("format");
         }
         if drops_digits {
-            let (old, new) = self.in_time("double", "float");
-            let what = format!(
-                "the precision of {} changed from {old} to {new}",
-                subject(path)
-            );
+            let what = self.changed("precision of", path, "double", "float");
             self.loses(path, what, "they decode the number with less precision");
         }
         self.rules(path, &number.rules, &others);
@@ -361,15 +342,8 @@ impl<'s> Walk<'s> {
             };
             if !is_kept {
                 let given = given.map_or_else(|| "none".to_owned(), shown);
-                let (old, new) = self.in_time(given, shown(wanted));
-                self.breaks(
-                    path,
-                    format!(
-                        "the {} of {} changed from {old} to {new}",
-                        rule_in_words(rule),
-                        subject(path)
-                    ),
-                );
+                let aspect: String = format!("{} of", rule_in_words(rule));
+                self.breaks(path, self.changed(&aspect, path, &given, &shown(wanted)));
             }
         }
     }
@@ -381,11 +355,7 @@ impl<'s> Walk<'s> {
             .remove("uniqueItems")
             .filter(|unique| Some(unique) != writer.rules.get("uniqueItems"))
         {
-            let (old, new) = self.in_time("none".to_owned(), shown(&unique));
-            let what = format!(
-                "the uniqueness of {} changed from {old} to {new}",
-                subject(path)
-            );
+            let what = self.changed("uniqueness of", path, "none", &shown(&unique));
             self.loses(path, what, "they drop duplicate elements when decoding");
         }
         self.rules(path, &writer.rules, &rules);

@@ -47,6 +47,13 @@ pub(super) fn shown(value: &Value) -> String {
     }
 }
 
+/// Names in backticks, or `none` if there are none.
+pub(super) fn listed<'n>(names: impl Iterator<Item = &'n String>, none: &str) -> String {
+    let quoted = names.map(|name| format!("`{name}`"));
+    let all: Option<String> = quoted.reduce(|all, name| format!("{all}, {name}"));
+    all.unwrap_or_else(|| none.to_owned())
+}
+
 /// The place in the words of a sentence.
 pub(super) fn subject(path: &str) -> String {
     if path.is_empty() {
