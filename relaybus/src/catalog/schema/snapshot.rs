@@ -182,16 +182,14 @@ impl EventSnapshot {
 }
 
 fn parsed(event_type: &str, event: &Value) -> Result<EventSnapshot> {
-    let (reads, writes) = match event.get("payload") {
-        Some(both) => (reads(both), writes(both)),
-        None => match (event.get("reads"), event.get("writes")) {
-            (Some(reads), Some(writes)) => (reads.clone(), writes.clone()),
-            _ => {
-                return Err(not_a_snapshot(&format!(
-                    "the event `{event_type}` has no `payload`"
-                )));
-            }
-        },
+    let (reads, writes) = match ["payload", "reads", "writes"].map(|name| event.get(name)) {
+        [Some(both), ..] => (reads(both), writes(both)),
+        [_, Some(reads), Some(writes)] => (reads.clone(), writes.clone()),
+        _ => {
+            return Err(not_a_snapshot(&format!(
+                "the event `{event_type}` has no `payload`"
+            )));
+        }
     };
     let optional = |name: &str| match event.get(name) {
         None => Ok(None),

@@ -52,7 +52,7 @@ pub(super) struct Object {
     pub(super) rules: Rules,
 }
 
-/// The values that are among both.
+/// The values that are among both. Neither side has an opaque alternative.
 pub(super) fn both(left: Vec<Alternative>, right: Vec<Alternative>) -> Vec<Alternative> {
     left.iter()
         .flat_map(|left| right.iter().filter_map(move |right| meet(left, right)))
@@ -60,19 +60,11 @@ pub(super) fn both(left: Vec<Alternative>, right: Vec<Alternative>) -> Vec<Alter
 }
 
 fn meet(left: &Alternative, right: &Alternative) -> Option<Alternative> {
-    use Alternative::{Anything, Boolean, List, Null, Number, Object, Opaque, Text, Values};
+    use Alternative::{Anything, Boolean, List, Null, Number, Object, Text, Values};
     Some(match (left, right) {
         (Anything, other) | (other, Anything) => other.clone(),
-        (Opaque(left), Opaque(right)) => Opaque(json!([left, right])),
-        (Opaque(opaque), _) | (_, Opaque(opaque)) => Opaque(opaque.clone()),
         (Null, Null) => Null,
         (Boolean, Boolean) => Boolean,
-        (Values(left), Values(right)) => Values(
-            left.iter()
-                .filter(|value| right.contains(value))
-                .cloned()
-                .collect(),
-        ),
         (Values(values), kind) | (kind, Values(values)) => {
             let of_kind = values
                 .iter()
@@ -89,7 +81,6 @@ fn meet(left: &Alternative, right: &Alternative) -> Option<Alternative> {
             rules: joined(&left.rules, &right.rules),
         }),
         (Text(left), Text(right)) => Text(joined(left, right)),
-        (List(left), List(right)) if left == right => List(left.clone()),
         (List(left), List(right)) => List(self::List {
             first: if left.first.is_empty() {
                 right.first.clone()
