@@ -2,49 +2,35 @@
 
 use std::sync::Arc;
 
-use super::mapping::{HeadersIn, IdFrom, Mapping, Part, TimeFormat, Tree, TypeFrom};
+use super::mapping::{HeadersIn, Mapping, Part, TimeFormat, Tree};
 use super::{JsonEnvelope, Location};
 use crate::codec::wire_names::WireNames;
 use crate::envelope::Envelope;
 use crate::error::{Error, Result};
+use crate::event::EventType;
 use crate::transport::WireType;
 
 /// A [`JsonEnvelope`] builder stage: the event type is mapped, and the event id must be mapped next.
 #[must_use = "the codec is incomplete: map the id and the payload, then call `build`"]
 #[derive(Debug)]
-pub struct NeedsId {
-    event_type: TypeFrom,
-    locations: Vec<(Part, Location)>,
-}
+pub struct NeedsId(pub(super) JsonEnvelopeBuilder);
 
 /// A [`JsonEnvelope`] builder stage: the event type and id are mapped, and the payload must be mapped next.
 #[must_use = "the codec is incomplete: map the payload, then call `build`"]
 #[derive(Debug)]
-pub struct NeedsPayload {
-    event_type: TypeFrom,
-    id: IdFrom,
-    locations: Vec<(Part, Location)>,
-}
+pub struct NeedsPayload(JsonEnvelopeBuilder);
 
 impl NeedsId {
-    pub(super) fn new(event_type: TypeFrom, location: Option<Location>) -> Self {
-        let locations = location.map(|location| (Part::Type, location));
-        Self {
-            event_type,
-            locations: locations.into_iter().collect(),
-        }
-    }
-
     /// Sets where in the message the event id is stored. Decoding rejects a message that has no id at `location`.
     pub fn id(self, location: Location) -> NeedsPayload {
-        self.identified(IdFrom::There, Some(location))
+        NeedsPayload(self.0.at(Part::Id, location))
     }
 
     /// Sets where in the message the event id is stored. If a message has no id at `location`, for example because an
     /// older producer sent it, the codec uses the id that the broker provides (see
     /// [`Message::broker_id`](crate::codec::Message::broker_id)).
     pub fn id_or_broker_id(self, location: Location) -> NeedsPayload {
-        self.identified(IdFrom::ThereOrBroker, Some(location))
+        NeedsPayload(self.broker_id().0.at(Part::Id, location))
     }
 
     /// Uses the broker's message id as the event id. Choose this for a format that has no id field. On RabbitMQ, the id
@@ -54,33 +40,23 @@ impl NeedsId {
     ///
     /// If another producer sends an event to Kafka twice, the records have different positions and are not
     /// deduplicated.
-    pub fn broker_id(self) -> NeedsPayload {
-        self.identified(IdFrom::Broker, None)
-    }
-
-    fn identified(mut self, id: IdFrom, location: Option<Location>) -> NeedsPayload {
-        self.locations
-            .extend(location.map(|location| (Part::Id, location)));
-        NeedsPayload {
-            event_type: self.event_type,
-            id,
-            locations: self.locations,
-        }
+    pub fn broker_id(mut self) -> NeedsPayload {
+        self.0.mapping.takes_broker_id = true;
+        NeedsPayload(self.0)
     }
 }
 
 impl NeedsPayload {
     /// Maps the payload to `path` in the body.
-    pub fn payload(mut self, path: impl Into<String>) -> JsonEnvelopeBuilder {
-        self.locations
-            .push((Part::Payload, Location::Body(path.into())));
-        JsonEnvelopeBuilder::new(self, false)
+    pub fn payload(self, path: impl Into<String>) -> JsonEnvelopeBuilder {
+        self.0.at(Part::Payload, Location::Body(path.into()))
     }
 
     /// Uses the whole message body as the event's payload. Any other event field that you map, such as the id, must
     /// then be stored in a message header.
-    pub fn whole_body(self) -> JsonEnvelopeBuilder {
-        JsonEnvelopeBuilder::new(self, true)
+    pub fn whole_body(mut self) -> JsonEnvelopeBuilder {
+        self.0.mapping.is_bare = true;
+        self.0
     }
 }
 
@@ -88,6 +64,7 @@ impl NeedsPayload {
 /// message, and you can now give locations to optional event fields. A field without a location is not sent, unless the
 /// broker has a built-in place for it, such as Kafka's record key.
 #[must_use = "call `build` to create the codec"]
+#[derive(Debug)]
 pub struct JsonEnvelopeBuilder {
     /// Lacks its `body`, `paths` and `message_headers`, which `build` derives from `locations`.
     mapping: Mapping,
@@ -96,11 +73,11 @@ pub struct JsonEnvelopeBuilder {
 }
 
 impl JsonEnvelopeBuilder {
-    fn new(needed: NeedsPayload, is_bare: bool) -> Self {
+    pub(super) fn new(fixed_type: Option<EventType>) -> Self {
         let mapping = Mapping {
-            event_type: needed.event_type,
-            id: needed.id,
-            is_bare,
+            fixed_type,
+            takes_broker_id: false,
+            is_bare: false,
             body: Tree::Object(Vec::new()),
             paths: Vec::new(),
             message_headers: Vec::new(),
@@ -114,12 +91,12 @@ impl JsonEnvelopeBuilder {
         };
         Self {
             mapping,
-            locations: needed.locations,
+            locations: Vec::new(),
             names: Vec::new(),
         }
     }
 
-    fn at(mut self, part: Part, location: Location) -> Self {
+    pub(super) fn at(mut self, part: Part, location: Location) -> Self {
         self.locations.push((part, location));
         self
     }
@@ -237,7 +214,7 @@ impl JsonEnvelopeBuilder {
     /// payload and another field is mapped into the body. Returns `RELAYBUS_WIRE_TYPE_COLLISION` if wire names
     /// conflict.
     pub fn build(mut self) -> Result<JsonEnvelope> {
-        if let (TypeFrom::Fixed(fixed), false) = (&self.mapping.event_type, self.names.is_empty()) {
+        if let (Some(fixed), false) = (&self.mapping.fixed_type, self.names.is_empty()) {
             return Err(refused(&format!(
                 "cannot combine `fixed_type` (here `{fixed}`) with `wire_types`, because its messages have no event type field to rename: remove one of the two"
             )));

@@ -34,22 +34,6 @@ pub(super) enum Part {
     Extra(usize),
 }
 
-/// Where the type comes from.
-#[derive(Clone, Debug)]
-pub(super) enum TypeFrom {
-    There,
-    Fixed(EventType),
-}
-
-/// Where the id comes from.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum IdFrom {
-    There,
-    Broker,
-    /// The broker's, when the message has none there.
-    ThereOrBroker,
-}
-
 /// Where an event's headers are.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum HeadersIn {
@@ -63,8 +47,10 @@ pub(super) type ExtraValue = Box<dyn Fn(&Envelope) -> serde_json::Value + Send +
 pub(super) type RecordKey = Box<dyn Fn(&Envelope) -> Option<String> + Send + Sync>;
 
 pub(super) struct Mapping {
-    pub(super) event_type: TypeFrom,
-    pub(super) id: IdFrom,
+    /// The type of every message, if the format has no place for one.
+    pub(super) fixed_type: Option<EventType>,
+    /// Whether a message without an id of its own gets the broker's.
+    pub(super) takes_broker_id: bool,
     /// The body is the payload.
     pub(super) is_bare: bool,
     pub(super) body: Tree,

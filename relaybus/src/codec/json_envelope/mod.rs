@@ -18,7 +18,7 @@ use crate::envelope::Envelope;
 use crate::error::{Error, Result};
 use crate::event::EventType;
 use crate::transport::WireType;
-use mapping::{Mapping, TypeFrom};
+use mapping::{Mapping, Part};
 
 /// A codec for a custom JSON envelope format, such as one that your other services already use. You describe the format
 /// by mapping each event field to a location in the message.
@@ -64,13 +64,13 @@ pub struct JsonEnvelope {
 impl JsonEnvelope {
     /// Starts building a codec for a format that stores the event type at `location` in each message.
     pub fn typed_by(location: Location) -> NeedsId {
-        NeedsId::new(TypeFrom::There, Some(location))
+        NeedsId(JsonEnvelopeBuilder::new(None).at(Part::Type, location))
     }
 
     /// Starts building a codec for a format that has no event type field, because every message has the type
     /// `event_type`. Encoding an event of any other type fails.
     pub fn fixed_type(event_type: EventType) -> NeedsId {
-        NeedsId::new(TypeFrom::Fixed(event_type), None)
+        NeedsId(JsonEnvelopeBuilder::new(Some(event_type)))
     }
 }
 
@@ -84,7 +84,7 @@ impl Codec for JsonEnvelope {
     }
 
     fn with_wire_types(&self, names: &[WireType]) -> Result<Arc<dyn Codec>> {
-        if let TypeFrom::Fixed(event_type) = &self.mapping.event_type {
+        if let Some(event_type) = &self.mapping.fixed_type {
             return Err(Error::WireTypesUnsupported {
                 message: format!(
                     "this codec has the fixed type `{event_type}`, so it does not support wire names: map the \

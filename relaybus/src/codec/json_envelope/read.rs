@@ -2,7 +2,7 @@
 
 use std::borrow::Cow;
 
-use super::mapping::{HeadersIn, IdFrom, Mapping, Part, TimeFormat, TypeFrom};
+use super::mapping::{HeadersIn, Mapping, Part, TimeFormat};
 use super::write::{EVENT_ID, EVENT_TIME, is_header, is_transports};
 use crate::clock::Timestamp;
 use crate::clock::formats;
@@ -35,9 +35,9 @@ pub(super) fn decode(
         message,
         body,
     };
-    let event_type = match &mapping.event_type {
-        TypeFrom::Fixed(fixed) => Cow::Borrowed(fixed.as_str()),
-        TypeFrom::There => found
+    let event_type = match &mapping.fixed_type {
+        Some(fixed) => Cow::Borrowed(fixed.as_str()),
+        None => found
             .text(Part::Type)?
             .ok_or("the message has no event type")?,
     };
@@ -112,11 +112,10 @@ impl<'m> Found<'m> {
                 .or_else(|| self.message.broker_id());
             id.map(Cow::Owned)
         };
-        let id = match self.mapping.id {
-            IdFrom::There => self.text(Part::Id)?,
-            IdFrom::Broker => brokers(),
-            IdFrom::ThereOrBroker => self.text(Part::Id)?.or_else(brokers),
-        };
+        let mut id: Option<Cow<'m, str>> = self.text(Part::Id)?;
+        if self.mapping.takes_broker_id {
+            id = id.or_else(brokers);
+        }
         id.ok_or_else(|| "the message has no id".into())
     }
 

@@ -2,7 +2,7 @@
 
 use std::borrow::Cow;
 
-use super::mapping::{HeadersIn, IdFrom, Mapping, Part, TimeFormat, Tree, TypeFrom};
+use super::mapping::{HeadersIn, Mapping, Part, TimeFormat, Tree};
 use crate::codec::json::{self, Object, is_text, push_text};
 use crate::codec::message::is_brokers;
 use crate::codec::rfc3339;
@@ -32,10 +32,10 @@ pub(super) fn encode<'e>(
     event: &'e Envelope,
     binding: Binding,
 ) -> Result<Message<'e>, Refusal> {
-    let wire_name = match &mapping.event_type {
-        TypeFrom::There => names.name_of(&event.event_type)?,
-        TypeFrom::Fixed(fixed) if *fixed == event.event_type => fixed.as_str(),
-        TypeFrom::Fixed(fixed) => {
+    let wire_name = match &mapping.fixed_type {
+        None => names.name_of(&event.event_type)?,
+        Some(fixed) if *fixed == event.event_type => fixed.as_str(),
+        Some(fixed) => {
             return Err(Refusal::new(format!(
                 "the event's type is `{}`, but this codec supports only `{fixed}`",
                 event.event_type
@@ -214,7 +214,7 @@ fn write_headers<'e>(
         }
     }
     if message.binding != Binding::Amqp {
-        if mapping.id == IdFrom::Broker {
+        if !mapping.is_mapped(Part::Id) {
             message.push_header(EVENT_ID, values.event.id.as_str());
         }
         if !mapping.is_mapped(Part::OccurredAt) {
