@@ -47,8 +47,6 @@ impl<'j> Object<'j> {
 
 impl<'j> Deserialize<'j> for Object<'j> {
     fn deserialize<D: Deserializer<'j>>(deserializer: D) -> Result<Self, D::Error> {
-        #[derive(Deserialize)]
-        struct Name<'j>(#[serde(borrow)] Cow<'j, str>);
         struct Members;
         impl<'de> Visitor<'de> for Members {
             type Value = Vec<(Cow<'de, str>, &'de str)>;
@@ -59,7 +57,7 @@ impl<'j> Deserialize<'j> for Object<'j> {
 
             fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<Self::Value, A::Error> {
                 let mut members = Vec::new();
-                while let Some((Name(name), value)) = map.next_entry::<Name<'de>, &RawValue>()? {
+                while let Some((Text(name), value)) = map.next_entry::<Text<'de>, &RawValue>()? {
                     members.push((name, value.get()));
                 }
                 Ok(members)
@@ -68,6 +66,10 @@ impl<'j> Deserialize<'j> for Object<'j> {
         deserializer.deserialize_map(Members).map(Self)
     }
 }
+
+/// A JSON string, which is borrowed unless it has escapes.
+#[derive(Deserialize)]
+struct Text<'j>(#[serde(borrow)] Cow<'j, str>);
 
 /// What a value says as text.
 pub(super) enum Said<'j> {
@@ -83,8 +85,6 @@ pub(super) enum Said<'j> {
 const MAX_SAFE: u64 = (1 << 53) - 1;
 
 pub(super) fn said(value: &str) -> Said<'_> {
-    #[derive(Deserialize)]
-    struct Text<'j>(#[serde(borrow)] Cow<'j, str>);
     if value == "null" {
         return Said::Nothing;
     }
@@ -95,11 +95,6 @@ pub(super) fn said(value: &str) -> Said<'_> {
         Ok(number) if number.unsigned_abs() <= MAX_SAFE => Said::Text(value.into()),
         _ => Said::Other,
     }
-}
-
-/// Whether a value is a text, and no number that could be read as one.
-pub(super) fn is_text(value: &str) -> bool {
-    value.starts_with('"')
 }
 
 /// Writes a text as JSON does.

@@ -258,6 +258,11 @@ impl<'m> Message<'m> {
         self.headers.push((name.into(), value));
     }
 
+    pub(super) fn push_optional(&mut self, name: &'m str, value: Option<&'m str>) {
+        self.headers
+            .extend(value.map(|value| (name.into(), value.as_bytes().into())));
+    }
+
     /// Sets the properties that tools of the broker show. Long texts do not fit into them; codecs
     /// carry these elsewhere too.
     pub(super) fn mirror(&mut self, event: &'m Envelope, wire_name: &'m str) {

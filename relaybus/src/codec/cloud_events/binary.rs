@@ -63,18 +63,12 @@ fn write_kafka<'e>(message: &mut Message<'e>, event: &'e Envelope) -> Result<(),
     message.push_header("ce_id", event.id.as_str());
     message.push_header("ce_type", event.event_type.as_str());
     message.push_header("ce_source", source::as_uri(&event.source));
-    if let Some(name) = source::name_of(&event.source) {
-        message.push_header(format!("{KAFKA}{}", source::NAME), name);
-    }
+    message.push_optional("ce_relaybussource", source::name_of(&event.source));
     message.push_header("ce_time", rfc3339(event)?);
-    if let Some(key) = &event.key {
-        message.push_header("ce_subject", key.as_str());
-    }
+    message.push_optional("ce_subject", event.key.as_ref().map(AsRef::as_ref));
     message.push_header(CONTENT_TYPE, JSON);
     message.push_header("ce_correlationid", &*event.correlation_id);
-    if let Some(causation) = &event.causation_id {
-        message.push_header("ce_causationid", &**causation);
-    }
+    message.push_optional("ce_causationid", event.causation_id.as_deref());
     write_own_headers(message, event);
     Ok(())
 }
@@ -85,18 +79,12 @@ fn write_nats<'e>(message: &mut Message<'e>, event: &'e Envelope) -> Result<(), 
     message.push_header("ce-id", event.id.as_str());
     message.push_header("ce-type", event.event_type.as_str());
     message.push_header("ce-source", source::as_uri(&event.source));
-    if let Some(name) = source::name_of(&event.source) {
-        message.push_header(format!("{NATS}{}", source::NAME), name);
-    }
+    message.push_optional("ce-relaybussource", source::name_of(&event.source));
     message.push_header("ce-time", rfc3339(event)?);
     message.push_header("ce-datacontenttype", JSON);
-    if let Some(key) = &event.key {
-        message.push_header("ce-subject", key.as_str());
-    }
+    message.push_optional("ce-subject", event.key.as_ref().map(AsRef::as_ref));
     message.push_header("ce-correlationid", &*event.correlation_id);
-    if let Some(causation) = &event.causation_id {
-        message.push_header("ce-causationid", &**causation);
-    }
+    message.push_optional("ce-causationid", event.causation_id.as_deref());
     write_own_headers(message, event);
     Ok(())
 }
@@ -124,17 +112,11 @@ fn write_amqp<'e>(message: &mut Message<'e>, event: &'e Envelope) -> Result<(), 
     message.push_header("cloudEvents:id", event.id.as_str());
     message.push_header("cloudEvents:type", event.event_type.as_str());
     message.push_header("cloudEvents:source", source::as_uri(&event.source));
-    if let Some(name) = source::name_of(&event.source) {
-        message.push_header(format!("{}{}", AMQP[0], source::NAME), name);
-    }
+    message.push_optional("cloudEvents:relaybussource", source::name_of(&event.source));
     message.push_header("cloudEvents:time", rfc3339(event)?);
     message.push_header("cloudEvents:datacontenttype", JSON);
-    if let Some(key) = &event.key {
-        message.push_header("cloudEvents:subject", key.as_str());
-    }
-    if let Some(causation) = &event.causation_id {
-        message.push_header("cloudEvents:causationid", &**causation);
-    }
+    message.push_optional("cloudEvents:subject", event.key.as_ref().map(AsRef::as_ref));
+    message.push_optional("cloudEvents:causationid", event.causation_id.as_deref());
     message.push_header("cloudEvents:correlationid", &*event.correlation_id);
     for (name, value) in event.headers.iter() {
         message.push_header(format!("{OURS}{name}"), value);

@@ -101,60 +101,42 @@ impl Mapping {
 /// The shape of a body: what is at the ends of its paths.
 #[derive(Debug)]
 pub(super) enum Tree {
+    /// A place that no path has taken.
+    Empty,
     Value(Part),
     Object(Vec<(String, Tree)>),
     /// Elements that nobody named are `null`.
-    Array(Vec<Option<Tree>>),
+    Array(Vec<Tree>),
 }
 
 /// Longest array that a path may ask for.
 const MAX_ELEMENTS: usize = 100;
 
 impl Tree {
-    /// Puts a value at a path. `false` when something else is there already.
+    /// Puts a value at a path. `false` when something else is there already, which may damage the tree.
     pub(super) fn insert(&mut self, path: &[String], part: Part) -> bool {
         let Some((step, rest)) = path.split_first() else {
-            return false;
+            return matches!(std::mem::replace(self, Self::Value(part)), Self::Empty);
         };
-        let place = match self {
-            Self::Value(_) => return false,
-            Self::Object(members) => {
-                if let Some((_, member)) = members.iter_mut().find(|(name, _)| name == step) {
-                    return member.insert(rest, part);
-                }
-                members.push((step.clone(), Self::new(rest, part)));
-                return true;
-            }
-            Self::Array(elements) => {
-                let Some(index) = index_of(step) else {
-                    return false;
-                };
-                if elements.len() <= index {
-                    elements.resize_with(index + 1, || None);
-                }
-                &mut elements[index]
-            }
-        };
-        match place {
-            Some(element) => element.insert(rest, part),
-            None => {
-                *place = Some(Self::new(rest, part));
-                true
-            }
+        match (&mut *self, index_of(step)) {
+            (Self::Empty, None) => *self = Self::Object(Vec::new()),
+            (Self::Empty, Some(_)) => *self = Self::Array(Vec::new()),
+            _ => {}
         }
-    }
-
-    /// A tree with one value, at the end of a path.
-    fn new(path: &[String], part: Part) -> Self {
-        let Some(step) = path.first() else {
-            return Self::Value(part);
-        };
-        let mut tree = match index_of(step) {
-            Some(_) => Self::Array(Vec::new()),
-            None => Self::Object(Vec::new()),
-        };
-        tree.insert(path, part);
-        tree
+        match (self, index_of(step)) {
+            (Self::Object(members), _) => {
+                if members.iter().all(|(name, _)| name != step) {
+                    members.push((step.clone(), Self::Empty));
+                }
+                let member = members.iter_mut().find(|(name, _)| name == step);
+                member.is_some_and(|(_, member)| member.insert(rest, part))
+            }
+            (Self::Array(elements), Some(index)) => {
+                elements.resize_with(elements.len().max(index + 1), || Self::Empty);
+                elements[index].insert(rest, part)
+            }
+            _ => false,
+        }
     }
 
     /// Writes what `value` has for the ends. `false`, and nothing is written, when it has none.
@@ -166,6 +148,7 @@ impl Tree {
         let begin = out.len();
         let mut is_empty = true;
         match self {
+            Self::Empty => {}
             Self::Value(part) => return value(*part, out),
             Self::Object(members) => {
                 out.push('{');
@@ -190,9 +173,9 @@ impl Tree {
                     if index > 0 {
                         out.push(',');
                     }
-                    match element {
-                        Some(element) if element.write(out, value) => is_empty = false,
-                        _ => out.push_str("null"),
+                    match element.write(out, value) {
+                        true => is_empty = false,
+                        false => out.push_str("null"),
                     }
                 }
                 out.push(']');

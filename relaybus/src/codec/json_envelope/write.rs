@@ -3,7 +3,7 @@
 use std::borrow::Cow;
 
 use super::mapping::{HeadersIn, Mapping, Part, TimeFormat, Tree};
-use crate::codec::json::{self, Object, is_text, push_text};
+use crate::codec::json::{self, Object, push_text};
 use crate::codec::message::is_brokers;
 use crate::codec::rfc3339;
 use crate::codec::wire_names::WireNames;
@@ -130,11 +130,13 @@ fn body_of(mapping: &Mapping, values: &mut Values<'_>) -> Result<String, Refusal
     let event = values.event;
     let payload = event.payload.as_str();
     let mut others = Vec::new();
-    if let Some(field) = &mapping.other_fields {
-        others = others_of(payload, field)?;
-        if let Some(rest) = without(payload, field) {
-            values.payload = Cow::Owned(rest);
-        }
+    if let Some(field) = &mapping.other_fields
+        && let Some(members) = Object::read(payload)
+        && let Some(kept) = members.get(field)
+    {
+        others = others_of(kept, field)?;
+        let rest = members.iter().filter(|(name, _)| name != field);
+        values.payload = Cow::Owned(json::object(rest));
     }
     let value = |part, out: &mut String| values.write(mapping, part, out);
     let Tree::Object(members) = &mapping.body else {
@@ -180,10 +182,7 @@ fn refuse_twice(fields: &[(Cow<'_, str>, String)]) -> Result<(), Refusal> {
 }
 
 /// The members of a field of the payload, which go to the top level.
-fn others_of<'p>(payload: &'p str, field: &str) -> Result<Vec<(Cow<'p, str>, String)>, Refusal> {
-    let Some(kept) = Object::read(payload).and_then(|payload| payload.get(field)) else {
-        return Ok(Vec::new());
-    };
+fn others_of<'p>(kept: &'p str, field: &str) -> Result<Vec<(Cow<'p, str>, String)>, Refusal> {
     let kept = Object::read(kept).ok_or_else(|| {
         Refusal::new(format!(
             "the payload field `{field}` is not a JSON object, so it cannot be expanded into top-level fields"
@@ -193,14 +192,6 @@ fn others_of<'p>(payload: &'p str, field: &str) -> Result<Vec<(Cow<'p, str>, Str
     Ok(members
         .map(|(name, text)| (name, text.to_owned()))
         .collect())
-}
-
-/// The payload without a field.
-fn without(payload: &str, field: &str) -> Option<String> {
-    let members = Object::read(payload)?;
-    let kept = members.iter().filter(|(name, _)| *name != field);
-    members.get(field)?;
-    Some(json::object(kept))
 }
 
 fn write_headers<'e>(
@@ -250,5 +241,5 @@ pub(super) fn is_transports(name: &str) -> bool {
 
 /// Whether a field of the top level that nobody mapped is a header.
 pub(super) fn is_header(value: &str) -> bool {
-    is_text(value)
+    value.starts_with('"')
 }
