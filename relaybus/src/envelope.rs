@@ -247,18 +247,11 @@ pub(crate) fn check_storable(json: &str) -> std::result::Result<(), &'static str
     let mut i = 0;
     let mut high_before = false;
     while i < bytes.len() {
-        if bytes[i] != b'\\' {
+        if !matches!(bytes[i..], [b'\\', b'u', ..]) {
             if high_before {
                 return Err(LONE_SURROGATE);
             }
-            i += 1;
-            continue;
-        }
-        if bytes.get(i + 1) != Some(&b'u') {
-            if high_before {
-                return Err(LONE_SURROGATE);
-            }
-            i += 2;
+            i += if bytes[i] == b'\\' { 2 } else { 1 };
             continue;
         }
         let code = json
@@ -274,11 +267,7 @@ pub(crate) fn check_storable(json: &str) -> std::result::Result<(), &'static str
         }
         i += 6;
     }
-    if high_before {
-        Err(LONE_SURROGATE)
-    } else {
-        Ok(())
-    }
+    (!high_before).ok_or(LONE_SURROGATE)
 }
 
 /// The longest correlation id, causation id or received source, in bytes.

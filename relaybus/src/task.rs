@@ -8,11 +8,12 @@
 )]
 
 use std::future::Future;
-use std::sync::{Mutex, PoisonError};
+use std::sync::Mutex;
 
 use tokio::task::JoinHandle;
 
 use crate::error::{Error, Result};
+use crate::panics::lock;
 
 /// Whether tasks can be spawned and timers made here. Without this look the first one panics
 /// in the background.
@@ -73,16 +74,12 @@ impl Chance {
     /// A number in `0.0..1.0`.
     #[must_use]
     pub(crate) fn unit(&self) -> f64 {
-        self.draw(fastrand::Rng::f64)
+        lock(&self.0).f64()
     }
 
     /// Any 128 bits.
     #[must_use]
     pub(crate) fn bits(&self) -> u128 {
-        self.draw(|rng| rng.u128(..))
-    }
-
-    fn draw<T>(&self, draw: impl FnOnce(&mut fastrand::Rng) -> T) -> T {
-        draw(&mut self.0.lock().unwrap_or_else(PoisonError::into_inner))
+        lock(&self.0).u128(..)
     }
 }

@@ -1,6 +1,5 @@
 //! Text that is cheap to clone: a `'static` string, or one that is shared.
 
-use std::fmt;
 use std::hash::{Hash, Hasher};
 use std::ops::Deref;
 use std::sync::Arc;
@@ -73,12 +72,6 @@ impl Ord for Text {
     }
 }
 
-impl fmt::Debug for Text {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        (**self).fmt(f)
-    }
-}
-
 /// A newtype over [`Text`] with the conversions every such name has.
 macro_rules! text_newtype {
     ($(#[$doc:meta])* $name:ident) => {
@@ -109,7 +102,7 @@ macro_rules! text_newtype {
 
         impl std::fmt::Debug for $name {
             fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-                std::fmt::Debug::fmt(&self.0, f)
+                std::fmt::Debug::fmt(self.as_str(), f)
             }
         }
 

@@ -201,18 +201,9 @@ struct Begin {
 
 static BEGIN: LazyLock<Begin> = LazyLock::new(|| {
     // The thread may be preempted between the readings, so the fastest of a few attempts counts.
-    let timed = || {
-        let begin = Begin::now();
-        (begin.at.elapsed(), begin)
-    };
-    let mut best = timed();
-    for _ in 0..4 {
-        let next = timed();
-        if next.0 < best.0 {
-            best = next;
-        }
-    }
-    best.1
+    let attempts = (0..5).map(|_| Begin::now());
+    let best: Option<Begin> = attempts.min_by_key(|begin| begin.at.elapsed());
+    best.unwrap_or_else(Begin::now)
 });
 
 impl Begin {

@@ -443,9 +443,7 @@ impl Error {
             | Self::AttemptsExhausted { .. } => false,
         }
     }
-}
 
-impl Error {
     /// Returns the name of the error's class, such as `ConfigurationError`. Like the code, the name never changes.
     #[must_use]
     pub fn name(&self) -> &'static str {

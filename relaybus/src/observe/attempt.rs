@@ -6,7 +6,6 @@ use crate::envelope::{Envelope, RawPayload};
 use crate::escaped::Escaped;
 use crate::handler_id::HandlerId;
 use crate::store::DeliveryId;
-use crate::transport::ROUTE_PREFIX;
 
 /// Identifies one attempt to handle an event. The bus passes it to observer hooks as part of their reports.
 ///
@@ -39,7 +38,7 @@ impl<'a> AttemptInfo<'a> {
     /// Whether the attempt belongs to a route, which sends the event to a broker.
     #[must_use]
     pub fn is_route(&self) -> bool {
-        self.handler.as_str().starts_with(ROUTE_PREFIX)
+        self.handler.is_route()
     }
 
     /// The id of the delivery.

@@ -4,7 +4,6 @@
 //! interested in, and does not even read the clock for it. If a hook panics, the bus reports the panic to
 //! [`Observer::failure`] with the stage `observer`.
 
-use std::fmt;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 
@@ -176,12 +175,6 @@ pub trait Observer: Send + Sync + 'static {
 pub(crate) struct Observers {
     list: Arc<[(Interest, Arc<dyn Observer>)]>,
     wanted: Interest,
-}
-
-impl fmt::Debug for Observers {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "Observers({})", self.list.len())
-    }
 }
 
 impl Observers {
