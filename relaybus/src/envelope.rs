@@ -134,22 +134,6 @@ impl<P> Envelope<P> {
         }
     }
 
-    /// The envelope with its payload changed.
-    pub(crate) fn map<Q>(self, change: impl FnOnce(P) -> Q) -> Envelope<Q> {
-        Envelope {
-            id: self.id,
-            event_type: self.event_type,
-            source: self.source,
-            key: self.key,
-            payload: change(self.payload),
-            headers: self.headers,
-            correlation_id: self.correlation_id,
-            causation_id: self.causation_id,
-            occurred_at: self.occurred_at,
-            identity: self.identity,
-        }
-    }
-
     /// Returns a copy of this envelope with a different payload.
     pub fn with_payload<Q>(&self, payload: Q) -> Envelope<Q> {
         Envelope {

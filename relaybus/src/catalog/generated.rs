@@ -22,7 +22,8 @@ pub fn decode_as<C, E: MemberOf<C>>(
     {
         return Ok(None);
     }
-    envelope.decode::<E>().map(|event| Some(event.map(variant)))
+    let event: E = envelope.decode::<E>()?.payload;
+    Ok(Some(envelope.with_payload(variant(event))))
 }
 
 /// Creates the error for an event whose type is not in the catalog `C`. Used by generated code.
