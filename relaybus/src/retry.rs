@@ -39,24 +39,13 @@ pub struct RetryPolicy {
     pub max_delay: Duration,
 }
 
-/// The default attempt limit of a handler.
-pub const DEFAULT_ATTEMPTS: u32 = 80;
-/// The default for [`RetryPolicy::initial_delay`].
-pub const DEFAULT_INITIAL_DELAY: Duration = Duration::from_secs(1);
-/// The default for [`RetryPolicy::factor`].
-pub const DEFAULT_FACTOR: f64 = 2.0;
-/// The default for [`RetryPolicy::max_delay`] for handlers.
-pub const DEFAULT_MAX_DELAY: Duration = Duration::from_secs(3_600);
-/// The default for [`RetryPolicy::max_delay`] for routes.
-pub const DEFAULT_ROUTE_MAX_DELAY: Duration = Duration::from_secs(300);
-
 impl Default for RetryPolicy {
     fn default() -> Self {
         Self {
-            attempts: Some(DEFAULT_ATTEMPTS),
-            initial_delay: DEFAULT_INITIAL_DELAY,
-            factor: DEFAULT_FACTOR,
-            max_delay: DEFAULT_MAX_DELAY,
+            attempts: Some(80),
+            initial_delay: Duration::from_secs(1),
+            factor: 2.0,
+            max_delay: Duration::from_secs(3_600),
         }
     }
 }
@@ -68,7 +57,7 @@ impl RetryPolicy {
     pub fn route_default() -> Self {
         Self {
             attempts: None,
-            max_delay: DEFAULT_ROUTE_MAX_DELAY,
+            max_delay: Duration::from_secs(300),
             ..Self::default()
         }
     }

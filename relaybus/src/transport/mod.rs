@@ -18,7 +18,7 @@ mod wire_type;
 pub(crate) use crate::handler_id::ROUTE_PREFIX;
 pub use inbox::{Inbox, Receive, ReceiveOutcome, Received};
 pub use request::{Progress, SendRequest};
-pub use route::{DEFAULT_ROUTE_TIMEOUT, Route, route_handler_id};
+pub use route::{DEFAULT_ROUTE_TIMEOUT, Route};
 pub use wire_type::{ApplyWireTypes, WireType};
 
 use futures_util::future::BoxFuture;

@@ -99,18 +99,11 @@ impl Route {
     /// # Errors
     /// Returns `RELAYBUS_CONFIGURATION` if the transport name and destination do not form a valid handler id.
     pub fn handler_id(&self) -> Result<HandlerId> {
-        route_handler_id(&self.transport, &self.destination)
+        let (transport, destination) = (&self.transport, &self.destination);
+        HandlerId::new(format!("{ROUTE_PREFIX}{transport}:{destination}"))
     }
 
     pub(crate) fn policy(&self) -> RetryPolicy {
         RetryPolicy::route_default().overridden(&self.retry)
     }
-}
-
-/// Returns the handler id of the route that sends to `destination` on `transport`.
-///
-/// # Errors
-/// Returns `RELAYBUS_CONFIGURATION` if the transport name and destination do not form a valid handler id.
-pub fn route_handler_id(transport: &str, destination: &str) -> Result<HandlerId> {
-    HandlerId::new(format!("{ROUTE_PREFIX}{transport}:{destination}"))
 }
