@@ -223,34 +223,27 @@ impl Observers {
     /// Reports and logs an error that the bus caught. The only place where such an error is logged.
     pub(crate) fn failure(&self, stage: Stage, error: &Error) {
         tracing::warn!(stage = stage.as_str(), code = error.code(), error = %Escaped(&ErrorInfo::of(error).message), "relaybus failure");
-        self.tell_failure(&FailureCaught {
-            stage,
-            error,
-            attempt: None,
-        });
+        self.tell_failure(stage, error, None);
     }
 
     /// The same for an error that an attempt met and is not to blame for.
     pub(crate) fn failure_of(&self, attempt: AttemptInfo<'_>, stage: Stage, error: &Error) {
         log_attempt!(warn, attempt, stage = stage.as_str(), code = error.code(), error = %Escaped(&ErrorInfo::of(error).message), "relaybus failure");
-        self.tell_failure(&FailureCaught {
-            stage,
-            error,
-            attempt: Some(attempt),
-        });
+        self.tell_failure(stage, error, Some(attempt));
     }
 
     /// Reports the error of a batch of `size` deliveries that is run again in smaller parts. `attempt` is its first.
     pub(crate) fn batch_failure(&self, attempt: AttemptInfo<'_>, error: &Error, size: usize) {
         log_attempt!(warn, attempt, size, error = %Escaped(&ErrorInfo::of(error).message), "a batch failed and is split, without counting an attempt");
-        self.tell_failure(&FailureCaught {
-            stage: Stage::Batch,
-            error,
-            attempt: Some(attempt),
-        });
+        self.tell_failure(Stage::Batch, error, Some(attempt));
     }
 
-    fn tell_failure(&self, report: &FailureCaught<'_>) {
+    fn tell_failure(&self, stage: Stage, error: &Error, attempt: Option<AttemptInfo<'_>>) {
+        let report = &FailureCaught {
+            stage,
+            error,
+            attempt,
+        };
         self.call(Interest::FAILURE, |observer| observer.failure(report));
     }
 }
