@@ -134,22 +134,6 @@ impl<P> Envelope<P> {
         }
     }
 
-    /// The envelope with its payload changed.
-    pub(crate) fn map<Q>(self, change: impl FnOnce(P) -> Q) -> Envelope<Q> {
-        Envelope {
-            id: self.id,
-            event_type: self.event_type,
-            source: self.source,
-            key: self.key,
-            payload: change(self.payload),
-            headers: self.headers,
-            correlation_id: self.correlation_id,
-            causation_id: self.causation_id,
-            occurred_at: self.occurred_at,
-            identity: self.identity,
-        }
-    }
-
     /// Returns a copy of this envelope with a different payload.
     pub fn with_payload<Q>(&self, payload: Q) -> Envelope<Q> {
         Envelope {
@@ -247,18 +231,11 @@ pub(crate) fn check_storable(json: &str) -> std::result::Result<(), &'static str
     let mut i = 0;
     let mut high_before = false;
     while i < bytes.len() {
-        if bytes[i] != b'\\' {
+        if !matches!(bytes[i..], [b'\\', b'u', ..]) {
             if high_before {
                 return Err(LONE_SURROGATE);
             }
-            i += 1;
-            continue;
-        }
-        if bytes.get(i + 1) != Some(&b'u') {
-            if high_before {
-                return Err(LONE_SURROGATE);
-            }
-            i += 2;
+            i += if bytes[i] == b'\\' { 2 } else { 1 };
             continue;
         }
         let code = json
@@ -274,11 +251,7 @@ pub(crate) fn check_storable(json: &str) -> std::result::Result<(), &'static str
         }
         i += 6;
     }
-    if high_before {
-        Err(LONE_SURROGATE)
-    } else {
-        Ok(())
-    }
+    (!high_before).ok_or(LONE_SURROGATE)
 }
 
 /// The longest correlation id, causation id or received source, in bytes.

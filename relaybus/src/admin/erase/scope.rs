@@ -11,7 +11,7 @@ use crate::error::{Error, Result};
 use crate::event::{Event, EventId, EventType, OrderingKey};
 use crate::handler_id::HandlerId;
 use crate::store::operate::bodies::EVENTS_AT_ONCE;
-use crate::store::operate::{Delivery, EventSearch, StoredEvent};
+use crate::store::operate::{Delivery, Page, StoredEvent};
 use crate::store::{DeliveryId, DeliveryStatus, is_erased};
 
 pub(super) struct Scope {
@@ -53,20 +53,17 @@ impl Admin {
         else {
             return Err(Error::configuration("the action is not an erasure"));
         };
-        let mut scope = Scope {
-            own: self.own_deliveries(&key).await?,
+        let own: Vec<Delivery> = self.own_deliveries(&key).await?;
+        Ok(Scope {
+            erasers: own.iter().map(|one| one.id.clone()).collect(),
+            own,
             key,
             types,
             discard,
             until: Timestamp::MAX,
-            erasers: BTreeSet::new(),
             blocked: BTreeSet::new(),
             scanned: 0,
-        };
-        scope
-            .erasers
-            .extend(scope.own.iter().map(|one| one.id.clone()));
-        Ok(scope)
+        })
     }
 }
 
@@ -81,10 +78,14 @@ impl Scope {
             if self.types.is_empty() || !types.is_empty() && types.iter().all(|one| self.has_type(one)))
     }
 
-    /// Whether the delivery may be covered. An announcement is covered with the event whose error it quotes.
-    pub(super) fn may_cover(&self, delivery: &Delivery) -> bool {
-        (self.has_type(&delivery.event_type) || delivery.event_type == DeadLettered::TYPE)
-            && !self.is_eraser(delivery)
+    /// Whether a key's line that begins with `page` may have a covered delivery. An announcement is covered with the event whose
+    /// error it quotes.
+    pub(super) fn has_work_in(&self, page: &Page<Delivery>) -> bool {
+        let may_cover = |delivery: &Delivery| {
+            (self.has_type(&delivery.event_type) || delivery.event_type == DeadLettered::TYPE)
+                && !self.is_eraser(delivery)
+        };
+        page.next.is_some() || page.items.iter().any(may_cover)
     }
 
     pub(super) fn is_eraser(&self, delivery: &Delivery) -> bool {
@@ -102,11 +103,8 @@ impl Scope {
     }
 
     pub(super) async fn page(&self, admin: &Admin, after: Option<&str>) -> Result<Covered> {
-        let KeyPage {
-            mut events,
-            scanned,
-            next,
-        } = admin.key_page(&self.key, after).await?;
+        let page: KeyPage = admin.key_page(&self.key, after).await?;
+        let mut events: Vec<StoredEvent> = page.events;
         let is_announcement = |event: &StoredEvent| event.envelope.event_type == DeadLettered::TYPE;
         let needs_cause = |event: &&StoredEvent| {
             event.stored_at > self.until || is_announcement(event) && !self.types.is_empty()
@@ -116,14 +114,7 @@ impl Scope {
             .filter(needs_cause)
             .filter_map(|event| event.envelope.causation_id.as_deref());
         let ids: Vec<EventId> = ids.filter_map(|id| EventId::new(id).ok()).collect();
-        let mut causes: Vec<StoredEvent> = Vec::new();
-        if !ids.is_empty() {
-            causes = admin
-                .store()
-                .events(EventSearch::Ids(&ids), EVENTS_AT_ONCE)
-                .await?
-                .items;
-        }
+        let causes: Vec<StoredEvent> = admin.stored(&ids, EVENTS_AT_ONCE).await?;
         let cause = |event: &StoredEvent| {
             let id: &str = event.envelope.causation_id.as_deref()?;
             causes.iter().find(|cause| cause.envelope.id.as_str() == id)
@@ -151,8 +142,8 @@ impl Scope {
             events,
             deliveries,
             has_follow_up,
-            scanned,
-            next,
+            scanned: page.scanned,
+            next: page.next,
         })
     }
 }

@@ -7,12 +7,12 @@ use crate::admin::deliveries::{Deliveries, waited};
 use crate::admin::handle::Admin;
 use crate::admin::handlers::{HandlerState, HandlerView, Scene};
 use crate::admin::words::{counted, number, rough_span};
-use crate::admin::workers::WorkerState;
+use crate::admin::workers::live_reports;
 use crate::clock::Timestamp;
 use crate::error::Result;
 use crate::handler_id::HandlerId;
 use crate::reports::{LONG_RUNS, MINUTE};
-use crate::store::operate::Queue;
+use crate::store::operate::{Count, Queue};
 
 /// An attempt that has run for this long counts as hung.
 pub(in crate::admin) const HUNG_AFTER: Duration = MINUTE.saturating_mul(5);
@@ -20,13 +20,8 @@ pub(in crate::admin) const HUNG_AFTER: Duration = MINUTE.saturating_mul(5);
 impl Admin {
     /// One problem for the longest attempt of each worker.
     pub(super) async fn hung_attempts(&self, scene: &Scene) -> Result<Vec<Problem>> {
-        let alive = scene
-            .workers
-            .iter()
-            .filter(|worker| worker.state == WorkerState::Alive);
-        let reports: Vec<_> = alive.filter_map(|worker| worker.report.as_ref()).collect();
         let mut problems: Vec<Problem> = Vec::new();
-        for report in reports {
+        for report in live_reports(&scene.workers) {
             let hung: usize = report
                 .long_runs
                 .partition_point(|run| scene.now.since(run.since) >= HUNG_AFTER);
@@ -94,11 +89,7 @@ pub(super) fn behind(view: &HandlerView, now: Timestamp) -> Option<Problem> {
 
 /// Describes the due deliveries, and separately those that are not due yet.
 pub(super) fn waiting(queue: &Queue, now: Timestamp) -> String {
-    let due: String = counted(
-        queue.waiting,
-        "delivery is waiting",
-        "deliveries are waiting",
-    );
+    let due: String = are_waiting(queue.waiting);
     let due: String = match waited(queue.oldest_due_at, now) {
         _ if queue.waiting.is_zero() => "No delivery is waiting.".to_owned(),
         oldest if oldest.is_zero() => format!("{due}."),
@@ -108,4 +99,8 @@ pub(super) fn waiting(queue: &Queue, now: Timestamp) -> String {
         later if later.is_zero() => due,
         later => format!("{due} {} not due yet.", counted(later, "is", "are")),
     }
+}
+
+pub(super) fn are_waiting(deliveries: Count) -> String {
+    counted(deliveries, "delivery is waiting", "deliveries are waiting")
 }
