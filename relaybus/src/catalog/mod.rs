@@ -89,7 +89,7 @@ pub use meta::EventMeta;
 pub use role::{CatalogRole, Consume, Either, Produce, Role, RoleKind, catalog, consume, produce};
 pub(crate) use route::check_routes;
 pub use route::{CatalogRoute, Routes};
-pub use view::{CatalogView, SubsetView};
+pub use view::{CatalogView, SubsetBatch, SubsetView};
 pub(crate) use wire::declare_wire_types;
 pub use wire::wire_types;
 

@@ -145,8 +145,6 @@ impl<L, S: EventStore> SubsetView<L, S> {
 
     /// Publishes several events of one type in the transaction `tx`, like [`RelayBus::publish_all`]. The type must be
     /// in `L`, the list of event types that this view allows.
-    ///
-    /// To publish events of several types together, declare the subset with `#[catalog(of = ..)]`, and use its [`CatalogView`].
     pub fn publish_all<'a, H, E, I>(
         &'a self,
         tx: &'a mut H,
@@ -182,6 +180,91 @@ impl<L, S: EventStore> SubsetView<L, S> {
     {
         self.bus
             .publish_all_detached(events.into_iter().collect::<EventBatch>())
+    }
+
+    /// Creates an empty batch that can mix events of any of the types in the list `L`.
+    ///
+    /// ```
+    /// # use relaybus::{Event, MemoryStore, RelayBus, Result, catalog};
+    /// # #[derive(Event, serde::Serialize, serde::Deserialize)] #[event("order.placed.v1")] struct OrderPlaced {}
+    /// # #[derive(Event, serde::Serialize, serde::Deserialize)] #[event("order.cancelled.v1")] struct OrderCancelled {}
+    /// # #[catalog] enum OrderEvents { OrderPlaced(OrderPlaced), OrderCancelled(OrderCancelled) }
+    /// # async fn example(bus: RelayBus<MemoryStore>) -> Result {
+    /// let orders = bus.for_catalog::<OrderEvents>().only::<(OrderPlaced, OrderCancelled)>();
+    /// let events = orders.batch().with(OrderPlaced {}).with(OrderCancelled {});
+    /// bus.transaction(async |tx| -> Result {
+    ///     orders.publish_batch(tx, events).await?;
+    ///     Ok(())
+    /// })
+    /// .await
+    /// # }
+    /// ```
+    #[must_use]
+    pub fn batch(&self) -> SubsetBatch<L> {
+        SubsetBatch {
+            events: EventBatch::new(),
+            list: PhantomData,
+        }
+    }
+
+    /// Publishes a batch in the given transaction, like [`RelayBus::publish_all`].
+    pub fn publish_batch<'a, H>(&'a self, tx: &'a mut H, batch: SubsetBatch<L>) -> PublishAll<'a, S>
+    where
+        H: HandleOf<S::Family> + ?Sized,
+    {
+        self.bus.publish_all(tx, batch.events)
+    }
+
+    /// Publishes a batch in its own transaction, like [`RelayBus::publish_all_detached`].
+    pub fn publish_batch_detached(&self, batch: SubsetBatch<L>) -> PublishAll<'_, S> {
+        self.bus.publish_all_detached(batch.events)
+    }
+}
+
+/// A batch that accepts only events in the list `L`, and keeps them in insertion order. Create it with
+/// [`SubsetView::batch`].
+pub struct SubsetBatch<L> {
+    events: EventBatch,
+    list: PhantomData<fn() -> L>,
+}
+
+impl<L> SubsetBatch<L> {
+    /// Adds an event and returns the batch, for chaining.
+    #[must_use]
+    pub fn with<E: Event, I>(mut self, event: E) -> Self
+    where
+        L: Includes<E, I>,
+    {
+        self.push(&event);
+        self
+    }
+
+    /// Adds an event.
+    pub fn push<E: Event, I>(&mut self, event: &E)
+    where
+        L: Includes<E, I>,
+    {
+        self.events.push(event);
+    }
+
+    /// Returns the number of events in the batch.
+    #[must_use]
+    pub fn len(&self) -> usize {
+        self.events.len()
+    }
+
+    /// Returns `true` if the batch is empty.
+    #[must_use]
+    pub fn is_empty(&self) -> bool {
+        self.events.is_empty()
+    }
+}
+
+impl<L> std::fmt::Debug for SubsetBatch<L> {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("SubsetBatch")
+            .field("events", &self.len())
+            .finish_non_exhaustive()
     }
 }
 

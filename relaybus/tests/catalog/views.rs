@@ -93,21 +93,27 @@ async fn a_catalog_view_publishes_several_event_types_in_one_batch() {
         ))
         .build()
         .unwrap();
-    let orders = bus.for_catalog::<Fulfilment>();
-    let batch: [Fulfilment; 3] = [
-        OrderPlaced::new("a", 1).into(),
-        OrderShipped::new("a", 2).into(),
-        OrderPlaced::new("a", 3).into(),
-    ];
+    let orders = bus
+        .for_catalog::<OrderEvents>()
+        .only::<(OrderPlaced, OrderShipped)>();
+    let mut batch = orders
+        .batch()
+        .with(OrderPlaced::new("a", 1))
+        .with(OrderShipped::new("a", 2));
+    batch.push(&OrderPlaced::new("a", 3));
+    assert_eq!(
+        (batch.len(), batch.is_empty(), orders.batch().is_empty()),
+        (3, false, true)
+    );
     bus.transaction(async |tx| -> Result {
-        orders.publish_all(tx, batch).await?;
+        orders.publish_batch(tx, batch).await?;
         Ok(())
     })
     .await
     .unwrap();
     let whole = bus.for_catalog::<OrderEvents>().only::<Fulfilment>();
     whole
-        .publish_all_detached([OrderShipped::new("a", 4)])
+        .publish_batch_detached(whole.batch().with(OrderShipped::new("a", 4)))
         .await
         .unwrap();
     whole
