@@ -79,6 +79,9 @@ impl Admin {
 }
 
 fn warn_of_repeats(plan: &mut Plan, handler: &HandlerId) {
+    let unrecorded =
+        "a delivery that a release before 0.13.0 discarded counts as handled, so it runs";
+    plan.notes.push(unrecorded.into());
     plan.warnings.extend([
         format!("{handler} repeats its writes, and publishes its events again"),
         "The idempotency key stays the same, so a receiver that has seen it may drop the repeated call or message".to_owned(),

@@ -14,7 +14,7 @@ use crate::event::EventId;
 use crate::handler_id::HandlerId;
 use crate::store::operate::bodies::EVENTS_AT_ONCE;
 use crate::store::operate::{COUNTED, Delivery, Listing, Page, Pause, PauseTarget, StoredEvent};
-use crate::store::{DEFAULT_PAGE, DeliveryId, is_erased};
+use crate::store::{DEFAULT_PAGE, is_erased};
 
 impl Admin {
     pub(crate) async fn warn_of_standstill(&self, plan: &mut Plan, handler: &HandlerId) -> Result {
@@ -72,10 +72,7 @@ impl Admin {
                 };
                 self.first_of(listing, DEFAULT_PAGE).await?
             }
-            Action::RunNow { delivery } => {
-                let ids: &[DeliveryId] = std::slice::from_ref(delivery);
-                self.store().locate_deliveries(ids).await?
-            }
+            Action::RunNow { delivery } => Vec::from_iter(self.located(delivery).await?),
             _ => return Ok(()),
         };
         plan.warnings.extend(found.into_iter().find(has_crashed_workers).map(|one| {

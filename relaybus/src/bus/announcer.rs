@@ -45,6 +45,8 @@ use crate::timers::{PAGE_LOCK_TIMEOUT, PART_LOCK_TIMEOUT, QUEUE_LOCK_TIMEOUT, is
 const INTERVAL: Duration = Duration::from_secs(5);
 /// The least time between two passes, however many deliveries die in this process.
 const MIN_PAUSE: Duration = Duration::from_millis(100);
+/// A pass queues for a busy key as long as its death is old, up to this time. It delays the next pass by as much.
+const MAX_QUEUE_WAIT: Duration = Duration::from_secs(3);
 /// How far release 0.12.0 expects its cursor to stay behind the present, for deaths that commit late.
 const CURSOR_LAG: Duration = Duration::from_secs(600);
 
@@ -255,7 +257,9 @@ impl Pass<'_> {
         let first: usize = first.checked_rem(busy.len()).unwrap_or(0);
         busy.rotate_left(first);
         for part in busy {
-            if let Outcome::Failed(_) = self.commit(&part, QUEUE_LOCK_TIMEOUT).await? {
+            let age: Duration = self.now.since(part[0].dead.died_at.unwrap_or(self.now));
+            let wait: Duration = age.clamp(QUEUE_LOCK_TIMEOUT, MAX_QUEUE_WAIT);
+            if let Outcome::Failed(_) = self.commit(&part, wait).await? {
                 break;
             }
             // The key's later deaths were skipped too, and need another pass.

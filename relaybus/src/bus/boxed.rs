@@ -33,7 +33,9 @@ pub(super) fn stop(
 
 pub(super) fn run(lifecycle: &Arc<Lifecycle>, until: Until) -> BoxFuture<'_, Result<usize>> {
     Box::pin(async move {
-        lifecycle.prepare_manual_run().await?;
+        lifecycle
+            .prepare_manual_run(matches!(until, Until::OneRound))
+            .await?;
         let published = lifecycle.publish_due().await;
         let run = || {
             run_manually(

@@ -229,7 +229,7 @@ impl Lifecycle {
     }
 
     /// Subscribes the handlers before a manual run unless `start` is responsible for that, and completes their catch-up.
-    pub(super) async fn prepare_manual_run(&self) -> Result<()> {
+    pub(super) async fn prepare_manual_run(&self, is_one_batch: bool) -> Result<()> {
         let is_idle: bool = matches!(*lock(&self.state), State::Idle);
         if is_idle {
             Box::pin(self.engine.record_retention_once()).await;
@@ -237,7 +237,7 @@ impl Lifecycle {
         let has_subscribed: bool = !is_idle && worker::subscribes_at_start(&self.engine);
         match &self.manual {
             Some(manual) if !has_subscribed || self.is_running() => {
-                Box::pin(manual.prepare(&self.engine, has_subscribed)).await
+                Box::pin(manual.prepare(&self.engine, has_subscribed, is_one_batch)).await
             }
             _ => Ok(()),
         }

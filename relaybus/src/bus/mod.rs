@@ -284,8 +284,8 @@ impl<S: EventStore> RelayBus<S> {
     ///
     /// Unless `start` has subscribed the handlers, the first call does. A new subscriber also gets the events that were stored
     /// from one second before this bus was built. The call first completes the handlers' catch-up. If an open transaction delays
-    /// that for 30 seconds, or for 3 seconds if this bus has published in a transaction, it runs only the other deliveries. The same
-    /// applies to [`RelayBus::drain`].
+    /// that for 30 seconds, or for 3 seconds if this bus has published in a transaction, it runs only the other deliveries, and so do the
+    /// calls of the next ten seconds. [`RelayBus::drain`] waits in the same way, but at every call.
     ///
     /// # Errors
     /// Returns the store's error, or `RELAYBUS_LIFECYCLE` if the bus is stopping or has stopped. Returns `RELAYBUS_CONFIGURATION`,

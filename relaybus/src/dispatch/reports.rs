@@ -17,7 +17,7 @@ const CONFLICTING: &str = "the handler's transactions keep conflicting and will 
     give events that write the same document or row the same key, or set `concurrency = 1`";
 
 pub(super) fn completed(engine: &Engine, attempt: AttemptInfo<'_>) {
-    engine.delivery_finished(&attempt.event.id);
+    engine.delivery_finished(attempt.handler, &attempt.event.id);
     engine.waiters.report(attempt, DeliveryOutcome::Done);
     // A first attempt says nothing about the events that have failed.
     if attempt.number > 1
@@ -107,7 +107,7 @@ pub(super) fn failed(engine: &Engine, failure: &PendingFailure) {
 fn dead_lettered(engine: &Engine, failure: &PendingFailure, error: &ErrorInfo) {
     let attempt = failure.info();
     let spec = engine.handlers.by_id.get(attempt.handler);
-    engine.delivery_finished(&attempt.event.id);
+    engine.delivery_finished(attempt.handler, &attempt.event.id);
     engine.waiters.report(attempt, DeliveryOutcome::Dead);
     log_attempt!(warn, attempt, error = %Escaped(&error.message), "delivery dead-lettered");
     let settlement = &failure.settlement;

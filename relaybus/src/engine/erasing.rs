@@ -14,8 +14,9 @@ use tokio::sync::Notify;
 use super::{Engine, Records, Retention};
 use crate::error::Result;
 use crate::event::EventId;
+use crate::handler_id::HandlerId;
 use crate::panics::lock;
-use crate::store::EraseRequest;
+use crate::store::{DeliveryId, EraseRequest};
 use crate::subscriptions::announce::TIMEOUT;
 use crate::subscriptions::catch_up::catch_up;
 
@@ -31,19 +32,19 @@ const CALL: usize = 2_000;
 pub(crate) struct FinishedEvents {
     ids: Mutex<Vec<EventId>>,
     full: Notify,
-    /// The events whose handlers have erased their own keys.
-    watched: Mutex<HashSet<EventId>>,
-    /// How many of those have finished a delivery, so that they must be erased too.
+    /// The deliveries whose handlers have erased their own keys.
+    watched: Mutex<HashSet<DeliveryId>>,
+    /// How many of those have finished, so that their events must be erased too.
     pub(crate) erasers: AtomicUsize,
 }
 
 impl FinishedEvents {
-    /// Waits until a whole batch has been collected, or a watched event has finished.
+    /// Waits until a whole batch has been collected, or a watched delivery has finished.
     pub(crate) async fn full(&self) {
         self.full.notified().await;
     }
 
-    pub(crate) fn watch(&self, id: &EventId) {
+    pub(crate) fn watch(&self, id: &DeliveryId) {
         lock(&self.watched).insert(id.clone());
     }
 
@@ -60,13 +61,13 @@ impl FinishedEvents {
 
 impl Engine {
     /// Records that a delivery of the event has completed or has been dead-lettered.
-    pub(crate) fn delivery_finished(&self, event: &EventId) {
+    pub(crate) fn delivery_finished(&self, handler: &HandlerId, event: &EventId) {
         let finished: &FinishedEvents = &self.finished_events;
         if self.erases_payloads() {
             finished.add(event);
         }
         let mut watched = lock(&finished.watched);
-        if !watched.is_empty() && watched.remove(event) {
+        if !watched.is_empty() && watched.remove(&DeliveryId::new(handler.clone(), event.clone())) {
             finished.erasers.fetch_add(1, Ordering::Relaxed);
             finished.full.notify_one();
         }

@@ -1,7 +1,7 @@
 //! A worker's side of its subscriptions: it registers them, keeps them alive, and runs their catch-ups and backfills.
 
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use tokio::sync::Mutex;
@@ -32,6 +32,8 @@ pub(crate) struct Manual {
     built_at: Timestamp,
     /// The monotonic time of the last registration.
     registered_at: Mutex<Option<Duration>>,
+    /// Whether the last catch-up gave up waiting.
+    was_blocked: AtomicBool,
 }
 
 impl Manual {
@@ -40,14 +42,23 @@ impl Manual {
         is_subscribing(engine).then(|| Self {
             built_at: engine.clock.now(),
             registered_at: Mutex::new(None),
+            was_blocked: AtomicBool::new(false),
         })
     }
 
-    /// `build` cannot reach the store, so a new handler is also owed the events since then.
-    pub(crate) async fn prepare(&self, engine: &Engine, has_subscribed: bool) -> Result {
+    /// `build` cannot reach the store, so a new handler is also owed the events since then. A run of one batch
+    /// does not wait again soon after a wait has failed, so that a loop of them keeps serving the other handlers.
+    pub(crate) async fn prepare(
+        &self,
+        engine: &Engine,
+        has_subscribed: bool,
+        is_one_batch: bool,
+    ) -> Result {
         let mut registered_at = self.registered_at.lock().await;
         let is_due = |at: Duration| engine.clock.monotonic().saturating_sub(at) >= INTERVAL;
+        let rests: bool = is_one_batch && self.was_blocked.load(Ordering::Relaxed);
         match *registered_at {
+            Some(at) if rests && !is_due(at) => return Ok(()),
             _ if has_subscribed && engine.subscribers.held().is_empty() => return Ok(()),
             _ if has_subscribed => {}
             Some(at) if !is_due(at) && engine.subscribers.held().is_empty() => return Ok(()),
@@ -63,7 +74,9 @@ impl Manual {
             true => OWN_TRANSACTION_TIMEOUT,
             false => TIMEOUT,
         };
-        match add_past_events(engine, Some(timeout)).await {
+        let added: Result = add_past_events(engine, Some(timeout)).await;
+        self.was_blocked.store(added.is_err(), Ordering::Relaxed);
+        match added {
             // Usually a transaction is still open. The other handlers can run, and a later run continues.
             Err(
                 error @ Error::Store {

@@ -132,11 +132,14 @@ macro_rules! on {
             erasure_work::a_pause_releases_a_throttled_delivery_to_an_erasure_or_an_operator
             erasure_work::an_erasure_covers_what_a_late_call_publishes
             erasure_work::an_erasure_finds_timers_without_the_stores_option
-            erasure_work::an_incomplete_or_outgrown_count_needs_a_new_confirmation
+            erasure_work::a_slow_plan_counts_all_work_and_an_outgrown_one_needs_a_new_confirmation
             erasure_work::an_interrupted_erasure_is_shown_until_it_is_abandoned_or_repeated
             erasure_work::a_timeline_is_in_order_of_time_whoever_chose_the_ids
             erasure_work::a_timeline_and_an_erasure_read_in_proportion_to_the_keys_events
             erasing_handlers::two_handlers_erase_their_key_after_another_has_finished
+            erasing_handlers::an_event_is_erased_when_its_last_eraser_has_completed
+            erasing_handlers::a_full_erasure_covers_the_event_of_an_eraser_of_other_types
+            erasing_handlers::a_handler_deletes_the_delivery_that_was_claimed_with_its_own
             erasing_handlers::a_handler_deletes_work_that_cannot_finish_only_on_request
             erasing_handlers::a_purge_erases_the_event_that_an_erasing_handler_has_left
             erasing_handlers::a_batch_handler_erases_its_keys_and_a_transactional_one_is_rejected
@@ -247,6 +250,7 @@ on_durable! { sqlite:
 #[cfg(feature = "postgres")]
 with_late_events! { on_durable, postgres:
     announcements::an_open_transaction_delays_only_the_announcements_of_its_key
+    announcements::a_key_that_slow_transactions_keep_locked_gets_its_announcement
     subscriptions::a_transaction_with_an_old_snapshot_publishes_to_a_new_subscription
     timers::firing_a_timer_does_not_deadlock_with_a_transaction_that_cancels_it
     timers::a_timer_fires_although_publishers_keep_its_ordering_key_locked

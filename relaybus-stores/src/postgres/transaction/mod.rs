@@ -383,7 +383,7 @@ impl StoreTransaction for PgTransaction {
         protect_writes(self).await
     }
 
-    /// Returns this transaction's identity, with which the store prevents a self-deadlock (see `append/own_locks`).
+    /// Returns this transaction's identity, with which the store prevents a self-deadlock (see `connection/own_locks`).
     /// Code inside the transaction could publish on another connection, and wait forever for a lock that the
     /// transaction holds. The store rejects such a publish.
     fn database(&self) -> Option<&Database> {

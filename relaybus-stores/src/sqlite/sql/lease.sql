@@ -20,8 +20,8 @@ SELECT owner FROM {sessions} WHERE NOT EXISTS (SELECT 1 FROM {meta} WHERE name =
 -- the file records another clock, the stored expiries are meaningless. The script then expires the sessions that hold
 -- no liveness lock, which the caller lists in `ended`.
 --
--- A row in `meta` records which schema revision this worker supports, so that workers of an older release can be
--- detected. If such a row has outlived its session, an operator may have deleted the session and left its deliveries
+-- Each session also has a row in `meta`, whose value is the schema revision that its worker supports.
+-- If such a row has outlived its session, an operator may have deleted the session and left its deliveries
 -- claimed. The script then inserts a nameless session that has ended, whose takeover releases them.
 --
 -- The session's id is at least the current time in milliseconds. A plain counter would go back when a backup is

@@ -6,7 +6,8 @@
 //! | --- | --- |
 //! | Another handler has work on the key | The caller is postponed, before anything is scanned or recorded in the audit log. |
 //! | Two handlers erase the key | Each stores a marker before it is postponed, and does not wait for a marked delivery. |
-//! | Deliveries behind the caller are claimed in its run | The caller is postponed once, and then runs alone. |
+//! | Deliveries behind the caller are claimed in its run | The caller is postponed once. If the store claims the same run again, one attempt fails, because a retry runs alone. |
+//! | Another eraser covers fewer types | Each erasure marks every covered event that it leaves, whichever eraser has it. |
 //! | The process dies after the caller's completion | The marker remains, and the next purge erases the caller's event. |
 
 use std::time::Duration;
@@ -33,7 +34,7 @@ const MAX_DELAY: Duration = Duration::from_secs(60);
 struct Marker {
     key: OrderingKey,
     delivery: DeliveryId,
-    /// Whether the handler has erased the key, except for the delivery's own event.
+    /// Whether an erasure has covered the delivery's event, and has left it for later.
     has_erased: bool,
 }
 
@@ -80,6 +81,17 @@ impl Admin {
         for Line { head, page } in self.lines_of(&scope.key).await? {
             let has_work: bool = scope.has_work_in(&page);
             let has_run: bool = head.session.is_some() && head.claims == 0;
+            let is_in_run = |one: &Delivery| one.session.is_some() && !scope.is_eraser(one);
+            if scope.discard
+                && has_work
+                && !has_run
+                && scope.own.iter().any(|own| own.id == head.id)
+                && page.items.iter().any(is_in_run)
+            {
+                return Err(Error::lifecycle(
+                    "the erasure cannot delete the deliveries that were claimed with this one: the next attempt runs alone, and deletes them",
+                ));
+            }
             if head.is_parked || scope.is_eraser(&head) && !(has_run && has_work) {
                 scope.blocked.insert(head.id.handler().clone());
             } else if has_work {
@@ -96,7 +108,7 @@ impl Admin {
                 self.mark(&scope.key, own, true).await?;
             }
             if let Some(engine) = engine_of_handler() {
-                engine.finished_events.watch(own.id.event_id());
+                engine.finished_events.watch(&own.id);
             }
         }
         Ok(())
@@ -136,7 +148,7 @@ impl Admin {
     }
 
     /// Each state has its own record, so that neither a retry nor a purge can undo `has_erased`.
-    async fn mark(&self, key: &OrderingKey, own: &Delivery, has_erased: bool) -> Result {
+    pub(super) async fn mark(&self, key: &OrderingKey, own: &Delivery, has_erased: bool) -> Result {
         let name = format!("{:016x} {has_erased}", stable_hash(&own.id.to_string()));
         let marker = Marker {
             key: key.clone(),

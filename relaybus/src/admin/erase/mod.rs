@@ -4,7 +4,7 @@
 //! erases the events. A round that meets something that it has not counted is followed by another, with a new cutoff.
 //!
 //! **Invariant:** once the action has succeeded, no event up to the cutoff has a payload, headers, an error text or a delivery,
-//! and neither has anything that its handlers published. Only an erasing handler's own event follows later.
+//! and neither has anything that its handlers published. Only the events of erasing handlers follow later.
 //!
 //! **Invariant:** without `discard`, it deletes and pauses nothing. With it, it deletes no more than was confirmed.
 //!
@@ -314,6 +314,9 @@ impl Run<'_> {
         while let Some(page) = self.next_page(&mut after).await? {
             if page.has_follow_up || !page.deliveries.is_empty() {
                 return Ok(false);
+            }
+            for eraser in &page.spared {
+                admin.mark(&self.scope.key, eraser, true).await?;
             }
             let ids: Vec<EventId> = page
                 .events

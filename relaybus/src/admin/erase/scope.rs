@@ -37,6 +37,8 @@ pub(super) struct Covered {
     pub(super) events: Vec<StoredEvent>,
     /// The unfinished and dead deliveries, except the erasers.
     pub(super) deliveries: Vec<Delivery>,
+    /// The erasers of covered events.
+    pub(super) spared: Vec<Delivery>,
     /// Whether a covered event has caused one that was stored after the cutoff.
     pub(super) has_follow_up: bool,
     pub(super) scanned: u64,
@@ -135,12 +137,12 @@ impl Scope {
             .iter()
             .any(|event| !is_erased(&event.envelope) && cause(event).is_some_and(is_covered));
         let mut deliveries: Vec<Delivery> = admin.deliveries_of(&events).await?;
-        for eraser in deliveries.extract_if(.., |one| self.is_eraser(one)) {
-            events.retain(|event| event.envelope.id != *eraser.id.event_id());
-        }
+        let spared = Vec::from_iter(deliveries.extract_if(.., |one| self.is_eraser(one)));
+        events.retain(|event| (spared.iter()).all(|one| *one.id.event_id() != event.envelope.id));
         Ok(Covered {
             events,
             deliveries,
+            spared,
             has_follow_up,
             scanned: page.scanned,
             next: page.next,

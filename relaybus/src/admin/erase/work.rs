@@ -14,7 +14,7 @@ use crate::handler_id::HandlerId;
 use crate::store::operate::Count;
 use crate::store::{DeliveryId, DeliveryStatus, is_erased};
 
-/// How long a plan counts.
+/// How long a plan counts, unless a person must confirm what it deletes.
 const COUNTING: Duration = Duration::from_secs(2);
 
 #[derive(Default)]
@@ -180,7 +180,10 @@ impl Admin {
 
     /// Also returns whether it has seen everything.
     async fn count_for_plan(&self, scope: &Scope) -> Result<(Work, bool)> {
-        let deadline: Duration = self.clock.monotonic() + COUNTING;
+        let deadline: Duration = match scope.discard && scope.own.is_empty() {
+            true => Duration::MAX,
+            false => self.clock.monotonic() + COUNTING,
+        };
         let (mut work, mut after): (Work, Option<String>) = Default::default();
         while let Some(next) = work
             .add_timers(self, scope, after.take().as_deref())

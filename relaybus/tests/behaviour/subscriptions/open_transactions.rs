@@ -116,6 +116,25 @@ async fn a_drain_beside_another_process_s_transaction_runs_the_other_handlers() 
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_loop_of_single_runs_does_not_wait_for_a_transaction_at_every_call() {
+    let service = Service::new();
+    service.subscribe("known", &[SHIPPED]).await;
+    let api = service.api();
+    let mut open = api.begin().await.unwrap();
+    let publish = api.publish(open.store_transaction(), placed("o", 1));
+    publish.await.unwrap();
+    let job = service.builder().handler(recording("known", &[SHIPPED]).0);
+    let job = job.handler(recording("new", &[PLACED]).0).build().unwrap();
+    assert_eq!(job.run_once().await.unwrap(), 0);
+    api.publish_detached(shipped("s")).await.unwrap();
+    let next = tokio::time::timeout(secs(1), job.run_once()).await;
+    assert_eq!(next.unwrap().unwrap(), 1);
+    open.commit().await.unwrap();
+    pass(secs(10)).await;
+    assert_eq!(job.run_once().await.unwrap(), 1);
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_drain_after_a_detached_publish_waits_for_another_process_s_transaction() {
     let service = Service::new();
     let api = service.api();

@@ -438,3 +438,36 @@ pub(crate) async fn a_failed_alert_parks_its_key_only_on_request(database: &Test
     assert_eq!(bus.drain().await.unwrap(), 2 + 1);
     assert_eq!(bus.statistics().await.unwrap().pending, 1);
 }
+
+/// PostgreSQL grants the key's lock in the order of the requests.
+#[cfg(feature = "postgres")]
+pub(crate) async fn a_key_that_slow_transactions_keep_locked_gets_its_announcement(
+    database: &TestDatabase,
+) {
+    let site: Site = Site::new(database).await;
+    site.set_cursor(60).await;
+    site.restart().await;
+    site.die("busy", 3).await;
+    let is_locked: Notify = Notify::new();
+    let publisher = async || {
+        while site.announced().is_empty() {
+            let options = TransactionOptions::default();
+            let mut open = site.store.begin(&options).await.unwrap();
+            let publish = site.worker.publish(&mut open, hook("busy", ""));
+            publish.await.unwrap();
+            is_locked.notify_one();
+            // sleep: longer than the announcer's shortest wait for a key.
+            tokio::time::sleep(Duration::from_millis(800)).await;
+            open.rollback().await.unwrap();
+        }
+    };
+    let watcher: RelayBus = site.watcher(store(database).await).build().unwrap();
+    let watch = async {
+        is_locked.notified().await;
+        watcher.start().await.unwrap();
+        until("it is announced", async || !site.announced().is_empty()).await;
+    };
+    tokio::join!(publisher(), publisher(), watch);
+    watcher.stop().await.unwrap();
+    assert_eq!(site.announced(), ["busy"]);
+}

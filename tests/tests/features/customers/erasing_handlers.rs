@@ -5,7 +5,9 @@ use std::sync::atomic::{AtomicUsize, Ordering::SeqCst};
 
 use relaybus::admin::{Action, Actor};
 use relaybus::store::AnyStore;
-use relaybus::{Envelope, Error, Event, EventBatch, Handler, RelayBus, Result};
+use relaybus::{
+    DeadLettered, DeliveryOutcome, Envelope, Error, Event, EventBatch, Handler, RelayBus, Result,
+};
 use relaybus_tests::database::TestDatabase;
 use relaybus_tests::deployment::start;
 use serde::{Deserialize, Serialize};
@@ -120,6 +122,86 @@ pub(crate) async fn two_handlers_erase_their_key_after_another_has_finished(
     );
     assert_eq!(deleted.load(SeqCst), 1);
     bus.stop().await.unwrap();
+}
+
+/// A handler that runs `action`, and then stays in its call until `gate` closes.
+fn lingering<E: Event>(
+    id: &'static str,
+    store: &AnyStore,
+    action: Action,
+    gate: &Arc<Semaphore>,
+) -> Handler {
+    let bus: RelayBus = RelayBus::builder(store.clone()).build().unwrap();
+    let gate: Arc<Semaphore> = gate.clone();
+    Handler::new(id, move |_: Envelope<E>, _| {
+        let (bus, action, gate) = (bus.clone(), action.clone(), gate.clone());
+        async move {
+            try_act(&bus, action).await?;
+            drop(gate.acquire().await);
+            Result::<()>::Ok(())
+        }
+    })
+}
+
+/// Runs an eraser of the whole key, and `other`, which completes after it. No purge follows.
+async fn erase_beside(
+    database: &TestDatabase,
+    other: impl Fn(&AnyStore, &Arc<Semaphore>) -> Handler,
+) {
+    let (store, gate) = (store(database).await, Arc::new(Semaphore::new(0)));
+    let whole: Action = Action::erase_key(key("gone"));
+    let bus = RelayBus::builder(store.clone())
+        .dispatcher(quick())
+        .handler(eraser("privacy", &store, whole, &Arc::default()))
+        .handler(other(&store, &gate));
+    let bus: RelayBus = bus.build().unwrap();
+    start(&bus).await.unwrap();
+    bus.until_idle().await.unwrap();
+    bus.publish_detached(hook("gone", "gone-secret"))
+        .await
+        .unwrap();
+    let receipt = bus.publish_detached(closed()).await.unwrap();
+    let first = bus.wait_for(&receipt, "privacy", "10m").await.unwrap();
+    assert_eq!(first, DeliveryOutcome::Done);
+    gate.close();
+    bus.until_idle().await.unwrap();
+    bus.stop().await.unwrap();
+    assert!(!database.dump().await.contains("gone-secret"));
+}
+
+pub(crate) async fn an_event_is_erased_when_its_last_eraser_has_completed(database: &TestDatabase) {
+    let whole = || Action::erase_key(key("gone"));
+    let other = |store: &_, gate: &_| lingering::<AccountClosed>("legal", store, whole(), gate);
+    erase_beside(database, other).await;
+}
+
+pub(crate) async fn a_full_erasure_covers_the_event_of_an_eraser_of_other_types(
+    database: &TestDatabase,
+) {
+    let part = || Action::erase_key(key("gone")).of_types([DeadLettered::TYPE]);
+    let other = |store: &_, gate: &_| lingering::<HookDue>("legal", store, part(), gate);
+    erase_beside(database, other).await;
+}
+
+pub(crate) async fn a_handler_deletes_the_delivery_that_was_claimed_with_its_own(
+    database: &TestDatabase,
+) {
+    let (store, gate) = (store(database).await, Arc::new(Semaphore::new(0)));
+    gate.close();
+    let action: Action = Action::erase_key(key("gone")).discard_work();
+    let handler: Handler = lingering::<AccountClosed>("privacy", &store, action, &gate);
+    let bus: RelayBus = RelayBus::builder(store).handler(handler).build().unwrap();
+    bus.publish_all_detached((0..2).map(|_| closed()).collect::<EventBatch>())
+        .await
+        .unwrap();
+    until("the key is erased", async || {
+        bus.drain().await.unwrap();
+        !database.dump().await.contains("gone-secret")
+    })
+    .await;
+    let actions = bus.admin().actions(None, 10).await.unwrap();
+    assert_eq!(actions.len(), 1, "{actions:?}");
+    assert!(actions[0].outcome.contains("1 delivery deleted"));
 }
 
 pub(crate) async fn a_handler_deletes_work_that_cannot_finish_only_on_request(

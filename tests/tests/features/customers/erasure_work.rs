@@ -382,7 +382,7 @@ pub(crate) async fn an_erasure_finds_timers_without_the_stores_option(database: 
     assert!(!database.dump().await.contains("gone-secret"));
 }
 
-/// Makes the first scan outlast the time for which a plan counts.
+/// Makes the first scan outlast the time for which a plan without `discard` counts.
 struct SlowOnce(AtomicUsize);
 
 impl Interceptor for SlowOnce {
@@ -400,7 +400,7 @@ impl Interceptor for SlowOnce {
     }
 }
 
-pub(crate) async fn an_incomplete_or_outgrown_count_needs_a_new_confirmation(
+pub(crate) async fn a_slow_plan_counts_all_work_and_an_outgrown_one_needs_a_new_confirmation(
     database: &TestDatabase,
 ) {
     let bus: RelayBus = plain(Intercepted::new(
@@ -408,10 +408,11 @@ pub(crate) async fn an_incomplete_or_outgrown_count_needs_a_new_confirmation(
         SlowOnce(AtomicUsize::new(0)),
     ));
     let (admin, actor) = (bus.admin(), Actor::new("maria"));
-    for (customer, before, shown) in [("incomplete", 163, 100), ("outgrown", 1, 1)] {
+    for (customer, before, shown) in [("slow", 163, 163), ("outgrown", 1, 1)] {
         publish_many(&bus, customer, before).await;
         let plan: Plan = admin.plan(discarding(customer)).await.unwrap();
-        assert_eq!((plan.deletes, plan.number_to_type()), (shown, None));
+        assert_eq!(plan.deletes, shown);
+        assert_eq!(plan.number_to_type().is_some(), shown > 100);
         publish_many(&bus, customer, 164 - before).await;
         // Submitting the plan again confirms nothing.
         for _ in 0..2 {
