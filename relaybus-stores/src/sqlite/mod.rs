@@ -99,11 +99,14 @@
 //! - Only a delivery's first claim shares. A crash counts no attempt for it, unless the worker held no other delivery.
 //! - A call's writes commit only after the later calls of its transaction, so a slow call delays them. Observers learn of each
 //!   attempt's start before its call, and of its end after the commit.
-//! - No call follows one that changes the schema or one of the settings above, leaves a temporary table, defers foreign keys or uses
-//!   `reader`. A call that uses `reader` after others is undone, and repeated in its own transaction.
-//! - A timeout during a long write statement ends the transaction, so the earlier calls are repeated.
+//! - No call follows one that changes the schema or one of the settings above, leaves a temporary table or defers foreign keys.
+//! - A call that uses `reader`, or waits for a sqlx connection of your own, is undone and repeated alone if it followed others. The handler
+//!   then shares no commits until the bus restarts. relaybus recognizes your connection by sqlx's default thread name when it wakes the
+//!   call, so it can miss a call that never has to wait.
+//! - A timeout or a shutdown during a long write statement ends the transaction, so the earlier calls are repeated.
 //! - A repeated call belongs to the same attempt, so `redelivered` stays `false`.
-//! - Deferred foreign keys are checked once, for all calls together.
+//! - Deferred foreign keys are checked once, for all calls together. A call can therefore hide an earlier call's violation, if it turns
+//!   `defer_foreign_keys` off or deletes a row that already violated its key.
 //! - The handler is reported as running one call at a time.
 //!
 //! # Files

@@ -29,6 +29,10 @@ use crate::processes::FILE;
 const HOUR: Duration = Duration::from_secs(3_600);
 const ENDLESS: &str =
     "WITH RECURSIVE n(x) AS (SELECT 1 UNION ALL SELECT x + 1 FROM n) SELECT count(*) FROM n";
+/// Counts the effects, and takes long enough that its caller has to wait.
+const SLOW_COUNT: &str =
+    "WITH RECURSIVE n(x) AS (SELECT 1 UNION ALL SELECT x + 1 FROM n LIMIT 500000)
+    SELECT (SELECT count(*) FROM effects) + min(x) - 1 FROM n";
 const ORPHAN: &str = "INSERT INTO children VALUES (7)";
 const TABLES: &str =
     "CREATE TABLE effects (name TEXT UNIQUE); CREATE TABLE parents (id INTEGER PRIMARY KEY);
@@ -152,8 +156,16 @@ impl Probe {
                 drop(self.store.reader().await?);
                 (self.effects().await == "a b").ok_or(Error::non_retryable("missing"))?;
             }
+            "copy through a pool" => {
+                let url: String = format!("sqlite:{}", self.store.path().display());
+                let pool = sqlx::SqlitePool::connect(&url).await?;
+                let seen: i64 = sqlx::query_scalar(SLOW_COUNT).fetch_one(&pool).await?;
+                let copy = sqlx::query("INSERT INTO effects VALUES (?)").bind(seen.to_string());
+                copy.execute(tx).await?;
+            }
             "peek" => {
-                assert_eq!(self.effects().await, "");
+                let spawned = tokio::spawn(effects_in(self.store.clone()));
+                assert_eq!(spawned.await?, "");
                 assert_eq!(self.finished.load(SeqCst), 0);
             }
             "await a kill" => {
@@ -181,12 +193,16 @@ impl Probe {
     }
 
     async fn effects(&self) -> String {
-        let url: String = format!("sqlite:{}", self.store.path().display());
-        let mut connection: SqliteConnection = SqliteConnection::connect(&url).await.unwrap();
-        let names = sqlx::query_scalar("SELECT name FROM effects ORDER BY name");
-        let names: Vec<String> = names.fetch_all(&mut connection).await.unwrap();
-        names.join(" ")
+        effects_in(self.store.clone()).await
     }
+}
+
+async fn effects_in(store: SqliteStore) -> String {
+    let url: String = format!("sqlite:{}", store.path().display());
+    let mut connection: SqliteConnection = SqliteConnection::connect(&url).await.unwrap();
+    let names = sqlx::query_scalar("SELECT name FROM effects ORDER BY name");
+    let names: Vec<String> = names.fetch_all(&mut connection).await.unwrap();
+    names.join(" ")
 }
 
 type Store = Intercepted<SqliteStore, Probe>;
@@ -405,6 +421,22 @@ async fn no_call_follows_one_that_has_changed_the_connection() {
         assert_eq!(rig.probe.calls(), "a b c | d", "{does}");
         let rig: Rig = Rig::drained(vec![job("a", does), job("b", "")], |same| same).await;
         assert_eq!(rig.probe.calls(), "a | b", "{does}");
+    }
+}
+
+#[tokio::test]
+async fn a_call_that_reads_through_the_applications_pool_sees_the_earlier_calls() {
+    let rig: Rig = Rig::third("copy through a pool", |same| same).await;
+    assert_eq!(rig.probe.calls(), "a b c | c | d");
+    assert_eq!(rig.probe.effects().await, "2 a b c d");
+}
+
+#[tokio::test]
+async fn a_handler_stops_sharing_once_it_has_read_outside_its_transaction() {
+    for does in ["read", "copy through a pool"] {
+        let all: Vec<Job> = vec![job("a", ""), job("b", does), job("c", ""), job("d", "read")];
+        let rig: Rig = Rig::drained(all, |same| same).await;
+        assert_eq!(rig.probe.calls(), "a b | b | c | d", "{does}");
     }
 }
 

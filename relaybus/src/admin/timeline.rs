@@ -71,10 +71,14 @@ impl Timeline {
         let removed = folded
             .flat_map(TimelineEvent::statuses)
             .filter(|(_, status)| status.is_none());
-        let removed: String = exactly(removed.count() as u64, "delivery", "deliveries");
-        Some(format!(
-            "{events}, stored from {first} to {last}, with {removed} removed unhandled"
-        ))
+        let removed: String = match removed.count() as u64 {
+            0 => String::new(),
+            count => format!(
+                ", with {} removed unhandled",
+                exactly(count, "delivery", "deliveries")
+            ),
+        };
+        Some(format!("{events}, stored from {first} to {last}{removed}"))
     }
 }
 

@@ -6,7 +6,7 @@
 //! | What happens | Result |
 //! | --- | --- |
 //! | A call fails, panics, times out or postpones | Its writes are undone, and the earlier calls commit at once |
-//! | A call fails after it has read outside the transaction | It is repeated alone, because it missed the earlier calls' writes |
+//! | A call reads outside the transaction | It is repeated alone, because it missed the earlier calls' writes. The handler stops sharing. |
 //! | A call fails, and the transaction has ended | That failure stands, and each earlier call is repeated alone |
 //! | A call succeeds, but the store cannot keep its writes | It is repeated alone. So are the earlier calls, if the transaction has ended. |
 //! | The commit fails | Every call is repeated alone, even one that failed, because it has seen writes that were undone |
@@ -17,7 +17,9 @@
 
 use std::borrow::Cow;
 use std::panic::AssertUnwindSafe;
+use std::pin::pin;
 use std::slice;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use futures_util::FutureExt;
@@ -25,6 +27,7 @@ use tracing::{Instrument, Span};
 
 use super::commit::commit;
 use super::handler::Call;
+use super::other_connections::watch;
 use super::outcome::Ending;
 use super::reports::{self, Started};
 use super::run::Tried;
@@ -88,13 +91,14 @@ impl<'a> SharedCommit<'a> {
     pub(crate) async fn call(&mut self, run: &[Member]) -> bool {
         let runner: &Runner<'_> = self.runner;
         let is_first_claim: bool = run[0].claimed.lease.token.claims == 0;
-        let Some(Ok(admitted)) = is_first_claim.then(|| runner.admit(&run[..1])) else {
+        let may_share: bool = is_first_claim && !runner.spec.reads_outside.load(Relaxed);
+        let Some(Ok(admitted)) = may_share.then(|| runner.admit(&run[..1])) else {
             return false;
         };
         let mut layers: Option<ReadyLayers> = None;
         if let Some(open) = &mut self.open {
             // A delivery that stays alone needs no savepoint.
-            if self.attempts.len() == 1 && !matches!(open.__savepoint().await, Ok(true)) {
+            if self.attempts.len() == 1 && savepoint(runner, open).await != Some(true) {
                 return false;
             }
             let Ok(ready) = layers_at_once(runner.engine) else {
@@ -139,12 +143,13 @@ impl<'a> SharedCommit<'a> {
             self.opened_at = runner.engine.clock.monotonic();
             call.call_in(transaction, decoded, layers).await
         };
-        let mut transaction: AnyTransaction = match called.await {
+        let called = watch(pin!(called), &runner.spec.reads_outside).await;
+        let mut transaction: AnyTransaction = match called {
             Ok(transaction) => transaction,
             Err(ending) => {
                 self.open = self.open.take().or(lock(&progress.undone).take());
                 if let Some(open) = self.open.as_mut().filter(|_| progress.has_savepoint)
-                    && open.__savepoint().await.is_err()
+                    && savepoint(runner, open).await.is_none()
                 {
                     dropped(ending);
                     return None;
@@ -153,7 +158,7 @@ impl<'a> SharedCommit<'a> {
             }
         };
         if progress.has_savepoint {
-            let Ok(is_reusable) = transaction.__savepoint().await else {
+            let Some(is_reusable) = savepoint(runner, &mut transaction).await else {
                 match transaction.__undo_call().await {
                     true => self.open = Some(transaction),
                     false => drop(transaction.rollback().await),
@@ -199,6 +204,18 @@ impl<'a> SharedCommit<'a> {
         }
         self.attempts
     }
+}
+
+/// Returns whether another call may follow, or `None` if a call that followed a savepoint must be undone.
+async fn savepoint(runner: &Runner<'_>, open: &mut AnyTransaction) -> Option<bool> {
+    if runner.spec.reads_outside.load(Relaxed) {
+        return None;
+    }
+    let is_reusable: Result<bool, Error> = open.__savepoint().await;
+    if let Err(Error::Configuration { .. }) = is_reusable {
+        runner.spec.reads_outside.store(true, Relaxed);
+    }
+    is_reusable.ok()
 }
 
 impl SharedAttempt {

@@ -184,9 +184,11 @@ impl Subscription {
         self.details.mark.is_some() || self.needs_answer()
     }
 
-    /// Whether the hold extends to all deliveries of the handler.
+    /// Whether the hold extends to all deliveries of the handler. Any of its keys may lack an earlier event of a new type, so a
+    /// handler that already runs is held too, unless a long transaction delays the catch-up.
     pub(crate) fn holds_handler(&self) -> bool {
-        self.needs_answer() || (self.details.mark.as_ref()).is_some_and(|mark| mark.is_new)
+        let mark = self.details.mark.as_ref();
+        self.needs_answer() || mark.is_some_and(|mark| mark.is_new || mark.blocker.is_none())
     }
 }
 

@@ -13,6 +13,7 @@
 //! | A publisher sees the subscription before its mark is taken | The mark is taken before the subscription commits. | The store |
 //! | A publisher with an outdated cache commits behind the search | The catch-up advances the version, and waits for the open publishers. | `announce` |
 //! | A late event's follower has its delivery first | The worker holds the subscription, as it was before the claim was sent. | The dispatcher |
+//! | That follower has another type | The worker holds the whole handler. Beside a long transaction it holds only the new type, which can reorder a key. | The dispatcher |
 //! | One first handler's delivery ends an event's waiting | All handlers of a mark get an event in one transaction, and their decisions are recorded before that. | `catch_up` |
 //! | A later subscription or a backfill ends it | Marks are served in order, and before a backfill of their types. | `catch_up`, `backfill` |
 //! | An owed event is purged, erased or handed over | Each of these completes the catch-up first. | Their callers |

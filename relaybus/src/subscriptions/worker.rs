@@ -152,7 +152,18 @@ pub(crate) async fn is_adding_past_events(engine: &Engine) -> Result<bool> {
 /// `timeout` is that of [`catch_up`].
 async fn add_past_events(engine: &Engine, timeout: Option<Duration>) -> Result {
     if engine.subscribers.is_marked() {
-        Box::pin(catch_up(&engine.store, engine.clock.as_ref(), timeout)).await?;
+        // A running handler continues once the cache shows that a transaction delays the catch-up.
+        let reload = async {
+            loop {
+                engine.clock.sleep(MARKED_INTERVAL).await;
+                drop(engine.reload_subscriptions().await);
+            }
+        };
+        tokio::select! {
+            biased;
+            caught_up = Box::pin(catch_up(&engine.store, engine.clock.as_ref(), timeout)) => caught_up?,
+            () = reload => {}
+        }
         engine.reload_subscriptions().await?;
     }
     let admin: Admin = admin(engine);

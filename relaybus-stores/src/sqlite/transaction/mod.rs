@@ -326,7 +326,7 @@ impl StoreTransaction for SqliteTransaction {
         Box::pin(async {
             let pool: &TransactionPool = &self.transactions;
             if pool.has_read_outside.load(Relaxed) {
-                return Err(Error::store("the call must run alone", None));
+                return Err(Error::configuration("the call must run alone"));
             }
             let statement = match self.has_savepoint {
                 true => &self.db.sql.fixed.next_savepoint,

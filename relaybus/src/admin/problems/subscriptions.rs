@@ -109,7 +109,7 @@ impl Admin {
 }
 
 fn catching_up(handler: &HandlerId, mark: &Mark) -> Problem {
-    let held: &str = match mark.is_new {
+    let held: &str = match mark.is_new || mark.blocker.is_none() {
         true => "It runs nothing",
         false => "The keys that have an event of its new type wait",
     };

@@ -61,6 +61,29 @@ async fn only_the_keys_with_an_event_of_its_new_type_wait_for_a_running_handler(
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_late_event_of_a_new_type_is_not_overtaken_by_one_of_an_old_type() {
+    let service = Service::new();
+    service.subscribe("h", &[SHIPPED]).await;
+    let api = service.api();
+    let mut slow = api.begin().await.unwrap();
+    let publish = api.publish(slow.store_transaction(), placed("slow", 1));
+    publish.await.unwrap();
+    let mut open = api.begin().await.unwrap();
+    let publish = api.publish(open.store_transaction(), placed("o", 1));
+    let first = publish.await.unwrap().id;
+    let publish = api.publish(open.store_transaction(), shipped("o"));
+    let second = publish.await.unwrap().id;
+    let (handler, handled) = recording("h", &[PLACED, SHIPPED]);
+    let worker = started(service.builder().handler(handler)).await;
+    open.commit().await.unwrap();
+    pass(secs(2)).await;
+    slow.rollback().await.unwrap();
+    worker.until_idle().await.unwrap();
+    let ids = Vec::from_iter(handled.all().into_iter().map(|event| event.id));
+    assert_eq!(ids, [first, second]);
+}
+
+#[tokio::test(start_paused = true)]
 async fn an_event_that_commits_after_the_mark_raises_no_question() {
     let service = Service::new();
     service.subscribe("known", &[SHIPPED]).await;
