@@ -150,8 +150,10 @@ async fn a_loop_of_single_runs_does_not_wait_for_a_transaction_at_every_call() {
     let job = job.handler(recording("new", &[PLACED]).0).build().unwrap();
     assert_eq!(job.run_once().await.unwrap(), 0);
     api.publish_detached(shipped("s")).await.unwrap();
-    let next = tokio::time::timeout(secs(1), job.run_once()).await;
-    assert_eq!(next.unwrap().unwrap(), 1);
+    tokio::select! {
+        attempts = job.run_once() => assert_eq!(attempts.unwrap(), 1),
+        () = pass(secs(1)) => panic!("the call waits for the transaction again"),
+    }
     open.commit().await.unwrap();
     pass(secs(10)).await;
     assert_eq!(job.run_once().await.unwrap(), 1);
