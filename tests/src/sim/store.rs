@@ -156,8 +156,8 @@ impl Link {
                 .iter_mut()
                 .flat_map(|run| run.deliveries.iter_mut())
             {
-                Arc::make_mut(&mut claimed.event).payload =
-                    RawPayload::stored(r#""a newer shape""#);
+                // No handler can decode a number. A string could pass for a sealed payload.
+                Arc::make_mut(&mut claimed.event).payload = RawPayload::stored("0");
             }
         }
         Ok(turn)
