@@ -1,7 +1,7 @@
 //! Buses whose store calls a test can count, stop and fail, and handlers that record their events.
 
 use std::collections::HashMap;
-use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::SeqCst};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -10,6 +10,7 @@ use relaybus::bus::{BusTransaction, RelayBusBuilder};
 use relaybus::event::EventType;
 use relaybus::store::{
     AnyStore, AppendBatch, Appended, EventStore, Family, Intercepted, Interceptor, Part,
+    StoreSession, Turn, TurnRequest,
 };
 use relaybus::{DispatcherOptions, Error, Event, EventBatch, Handler, RelayBus, Result};
 use relaybus_servers::wait::Wait;
@@ -33,6 +34,8 @@ pub(super) struct Probe {
     /// The events that the bus publishes in transactions are stored as if this long ago.
     age: Duration,
     calls: Mutex<HashMap<&'static str, usize>>,
+    /// The dispatch cycles that were polls. Only those read the pauses.
+    polls: AtomicUsize,
     has_sprung: AtomicBool,
     is_released: watch::Sender<bool>,
 }
@@ -116,6 +119,15 @@ impl Interceptor for Probe {
         let answer: T = work.await?;
         self.spring(trap.filter(|trap| trap.is_after)).await?;
         Ok(answer)
+    }
+
+    async fn turn<'a>(
+        &'a self,
+        inner: &'a mut dyn StoreSession,
+        request: &'a TurnRequest<'a>,
+    ) -> Result<Turn> {
+        self.polls.fetch_add(request.sweep.into(), SeqCst);
+        self.call(Part::Session, "turn", inner.turn(request)).await
     }
 
     fn append<'c, S: EventStore>(
@@ -230,10 +242,10 @@ pub(super) async fn finish(workers: impl IntoIterator<Item = Bus>) {
     }
 }
 
-/// Waits until the worker has had the chance to claim and run whatever is due.
+/// Waits until the worker knows the pauses, and has had the chance to claim and run whatever is due.
 pub(super) async fn claims(worker: &Bus) {
-    let wanted: usize = worker.store().count("turn") + 3;
-    let has_claimed = async || worker.store().count("turn") >= wanted;
+    let wanted: usize = worker.store().polls.load(SeqCst) + 3;
+    let has_claimed = async || worker.store().polls.load(SeqCst) >= wanted;
     until("the worker has tried to claim", has_claimed).await;
 }
 
