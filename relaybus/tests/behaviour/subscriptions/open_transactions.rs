@@ -149,6 +149,7 @@ async fn a_loop_of_single_runs_does_not_wait_for_a_transaction_at_every_call() {
     let job = service.builder().handler(recording("known", &[SHIPPED]).0);
     let job = job.handler(recording("new", &[PLACED]).0).build().unwrap();
     assert_eq!(job.run_once().await.unwrap(), 0);
+    // relaybus-lint: allow(publish_detached): the open transaction stands for another process
     api.publish_detached(shipped("s")).await.unwrap();
     tokio::select! {
         attempts = job.run_once() => assert_eq!(attempts.unwrap(), 1),
