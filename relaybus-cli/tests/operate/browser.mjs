@@ -38,7 +38,10 @@ async function enter(name, text) {
 
 async function confirm(outcome) {
   await enter("reason", "on call");
-  assert.match(await page.locator("#done").innerText(), outcome);
+  const done = () => page.locator("#done").innerText();
+  // The page does not wait for the end of a slow scan.
+  while ((await done()).includes("in progress")) await page.reload();
+  assert.match(await done(), outcome);
 }
 
 async function act(way, outcome) {

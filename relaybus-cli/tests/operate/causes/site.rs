@@ -108,7 +108,9 @@ impl Site {
             let bus = RelayBus::builder(store).clock(VirtualClock::starting_at(earlier.into()));
             let bus = bus.build().unwrap();
             let publish = bus.publish_detached(job(Some("acme"), ""));
-            publish.delay("1s").timer(name).await.unwrap();
+            // A delay would count from the server's clock.
+            let due: SystemTime = earlier + Duration::from_secs(1);
+            publish.at(due).timer(name).await.unwrap();
         });
     }
 
