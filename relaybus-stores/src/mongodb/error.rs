@@ -13,6 +13,8 @@ use relaybus::Error;
 use relaybus::store::StoreFault;
 use serde::Deserialize;
 
+use super::connection::{Collection, Connections};
+
 /// Extracts the MongoDB driver's error, including its error labels, from a relaybus error.
 ///
 /// Use it when you publish inside the closure of the driver's `and_run` or `and_run2` transaction helper: return the
@@ -216,11 +218,12 @@ pub(super) fn malformed(error: impl Into<relaybus::BoxError>) -> Error {
 }
 
 /// Explains a read of the collection `meta` that the user may not make. Returns other errors unchanged.
-pub(super) fn meta_error(meta: &str, error: Error) -> Error {
+pub(super) fn meta_error(connections: &Connections, error: Error) -> Error {
     if code_in(&error) != Some(UNAUTHORIZED) {
         return error;
     }
     Error::configuration(format!(
-        "the MongoDB user cannot read `{meta}`, so handlers in other processes would miss its events: grant it `find` on that collection"
+        "the MongoDB user cannot read `{}`, so handlers in other processes would miss its events: grant it `find` on that collection",
+        connections.name_of(Collection::META)
     ))
 }

@@ -23,7 +23,7 @@ use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex};
 
 use mongodb::ClientSession;
-use mongodb::bson::doc;
+use mongodb::bson::{Bson, doc};
 use relaybus::store::{
     AppendBatch, AppendOutcome, Appended, CommitError, NewEvent, StoreTransaction, stable_hash,
 };
@@ -31,7 +31,7 @@ use relaybus::{Error, Result, clock::Timestamp};
 
 use self::insert_batcher::InsertBatcher;
 use self::subscriptions_version::SubscriptionsVersion;
-use super::connection::commands::{Commands, rows};
+use super::connection::commands::Commands;
 use super::connection::lock;
 use super::connection::server::TIMEOUT;
 use super::db::Db;
@@ -290,11 +290,8 @@ impl Publisher {
             .filter(|event| check == DuplicateCheck::AllIds || !event.fresh_id);
         let ids = checked_events
             .flat_map(|event| std::iter::once(&event.envelope.id).chain(&event.alias));
-        let (outbox, ids) = (
-            self.db.connections.outbox().name(),
-            ids.map(event_id).collect(),
-        );
-        let known = rows(commands.by_ids(outbox, ids, doc! {}).await?)?;
+        let ids: Vec<Bson> = ids.map(event_id).collect();
+        let known = commands.rows_by_id(ids, doc! {}).await?;
         let mut plan = Plan::new(batch, known, now)?;
         self.assign_positions(&mut commands, &mut plan, now).await?;
         commands.insert(&plan.documents()).await?;

@@ -14,7 +14,7 @@ use relaybus::{Result, clock::Timestamp};
 use super::Publisher;
 use super::plan::Plan;
 use crate::mongodb::connection::commands::Commands;
-use crate::mongodb::connection::{lock, random_byte};
+use crate::mongodb::connection::{Collection, lock, random_byte};
 use crate::mongodb::encoding::documents::{long, number_at, position_at};
 use crate::mongodb::error::malformed;
 
@@ -86,7 +86,7 @@ impl Publisher {
     ) -> Result<()> {
         let last = doc! { "$max": [{ "$add": ["$n", span.last - span.first + 1] }, span.last] };
         let count = doc! {
-            "findAndModify": self.db.connections.keys(), "query": { "_id": key.as_str() },
+            "findAndModify": self.db.connections.name_of(Collection::KEYS), "query": { "_id": key.as_str() },
             "update": [{ "$set": { "n": last, "x": "$$NOW" } }], "upsert": true, "new": true,
         };
         let result = commands.write(count).await?;
@@ -104,7 +104,7 @@ impl Publisher {
     ) -> Result<()> {
         let ids = spans.keys().map(|key| Bson::from(key.as_str())).collect();
         let found = commands
-            .by_ids(self.db.connections.keys(), ids, doc! { "n": 1 })
+            .by_ids(Collection::KEYS, ids, doc! { "n": 1 })
             .await?;
         let counters: HashMap<&str, i64> = found
             .iter()
@@ -120,7 +120,7 @@ impl Publisher {
             statements.push(doc! { "q": { "_id": key.as_str() }, "u": change, "upsert": true });
         }
         commands
-            .update_in_any_order(self.db.connections.keys(), statements)
+            .update_in_any_order(Collection::KEYS, statements)
             .await
     }
 }

@@ -23,7 +23,7 @@ use tokio::sync::OnceCell;
 use crate::background::{detach, elapsed_since, instant, sleep};
 use crate::mongodb::connection::commands::Query;
 use crate::mongodb::connection::server::{TIMEOUT, retry_read};
-use crate::mongodb::connection::{Connections, lock};
+use crate::mongodb::connection::{Collection, Connections, lock};
 use crate::mongodb::encoding::documents::number_at;
 use crate::mongodb::error::{UNAUTHORIZED, code_in, meta_error};
 
@@ -94,10 +94,9 @@ impl SubscriptionsVersion {
 
     async fn user(&self) -> Result<&Option<Bson>> {
         let ask = || async {
-            let asked = self.connections.command(doc! { "connectionStatus": 1 });
-            let call =
-                (self.connections).call("read the database user", TIMEOUT, asked.into_future());
-            Ok(user_in(&call.await?))
+            let status = doc! { "connectionStatus": 1 };
+            let asked = (self.connections).run("read the database user", TIMEOUT, status);
+            Ok(user_in(&asked.await?))
         };
         self.user
             .get_or_try_init(|| Box::pin(retry_read(ask)))
@@ -105,20 +104,19 @@ impl SubscriptionsVersion {
     }
 
     async fn record_user(&self) -> Result {
-        let (connections, operation) = (&self.connections, "record the database user");
         let Some(id) = self.user().await? else {
             return Ok(());
         };
-        let mut commands = connections.commands(operation);
+        let mut commands = self.connections.commands("record the database user");
         let recorded = async {
             if commands
-                .by_ids(connections.keys(), vec![id.clone()], doc! {})
+                .by_ids(Collection::KEYS, vec![id.clone()], doc! {})
                 .await?
                 .is_empty()
             {
                 let upsert = doc! { "q": { "_id": id }, "u": {}, "upsert": true };
                 commands
-                    .write_all("update", connections.keys(), vec![upsert])
+                    .write_all("update", Collection::KEYS, vec![upsert])
                     .await?;
             }
             Ok(())
@@ -132,7 +130,7 @@ impl SubscriptionsVersion {
     /// Whether a process has published as another database user than this one's.
     pub(crate) async fn has_other_users(&self) -> Result<bool> {
         let others = doc! { "_id": { "$type": "object", "$ne": self.user().await? }, "_id.user": { "$exists": true } };
-        let query = Query::on(self.connections.keys(), others).then(doc! { "$limit": 1 });
+        let query = Query::on(Collection::KEYS, others).then(doc! { "$limit": 1 });
         let mut commands = self.connections.commands("read the database users");
         Ok(!commands.fetch(vec![query]).await?.is_empty())
     }
@@ -140,8 +138,8 @@ impl SubscriptionsVersion {
     async fn read_once(&self) -> Result<i64> {
         let sent = instant();
         let mut commands = self.connections.commands("read the subscriptions");
-        let found = commands.by_ids(self.connections.meta(), vec![ID.into()], doc! {});
-        let found = (found.await).map_err(|error| meta_error(self.connections.meta(), error))?;
+        let found = commands.by_ids(Collection::META, vec![ID.into()], doc! {});
+        let found = (found.await).map_err(|error| meta_error(&self.connections, error))?;
         let version = found.first().and_then(|one| number_at(one, "version"));
         let version = version.unwrap_or(0);
         let mut state = lock(&self.state);
@@ -156,7 +154,7 @@ impl SubscriptionsVersion {
         let update: Document = Self::update(true);
         let mut commands = self.connections.commands("change the subscriptions");
         commands
-            .write_all("update", self.connections.meta(), vec![update])
+            .write_all("update", Collection::META, vec![update])
             .await?;
         sleep(LIFETIME + MARGIN).await;
         Ok(())

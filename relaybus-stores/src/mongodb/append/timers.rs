@@ -23,7 +23,7 @@ use relaybus::{Result, clock::Timestamp};
 
 use super::Publisher;
 use crate::mongodb::connection::commands::Query;
-use crate::mongodb::connection::lock;
+use crate::mongodb::connection::{Collection, lock};
 use crate::mongodb::error::{can_retry_transaction, is_conflict, malformed};
 use crate::mongodb::transaction::{Backoff, abort, is_open};
 use crate::timer_errors::{WRITING, no_transaction, require_enabled};
@@ -101,7 +101,7 @@ impl Publisher {
             fields.extend(doc! { "b": { "$literal": body }, "f": { "$ifNull": ["$f", now] } });
         }
         let upsert: Document = doc! {
-            "findAndModify": self.db.connections.timers(), "query": { "_id": timer.name },
+            "findAndModify": self.db.connections.name_of(Collection::TIMERS), "query": { "_id": timer.name },
             "update": [{ "$set": fields }], "upsert": true, "fields": { "f": 1 },
         };
         let response: Document = self
@@ -130,7 +130,7 @@ impl Publisher {
         now: Timestamp,
     ) -> Result<Vec<StoredTimer>> {
         require_enabled(self.db.options.timers, "mongodb")?;
-        let timers: &str = self.db.connections.timers();
+        let timers: Collection = Collection::TIMERS;
         let mut commands = self.db.connections.commands("fire timers").inside(session);
         let ids: Vec<Bson> = names.iter().map(|&name| name.into()).collect();
         let mut due: Vec<StoredTimer> =
@@ -155,7 +155,7 @@ impl Publisher {
             ] },
         };
         let order = doc! { "d": 1, "_id": 1 };
-        let mut page = Query::on(self.db.connections.timers(), filter);
+        let mut page = Query::on(Collection::TIMERS, filter);
         if let Some(text) = &query.containing {
             // Each match forms a group of its own. The other timers form one group, which keeps the last of them.
             let index = doc! { "$indexOfBytes": ["$b", { "$literal": text }] };

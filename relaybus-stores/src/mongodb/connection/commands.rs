@@ -20,7 +20,7 @@ use mongodb::raw_batch_cursor::RawBatch;
 use relaybus::Result;
 
 use super::server::TIMEOUT;
-use super::{Connections, PRIMARY};
+use super::{Collection, Connections, PRIMARY};
 use crate::mongodb::encoding::documents::{Row, long};
 use crate::mongodb::error::{BAD_VALUE, DriverError, check_write_errors, code_in, malformed};
 
@@ -32,13 +32,18 @@ const MAX_QUERIES: usize = 40;
 
 /// An aggregation pipeline, and the collection that it runs on.
 #[derive(Debug)]
-pub(crate) struct Query<'a> {
-    pub(crate) collection: &'a str,
+pub(crate) struct Query {
+    pub(crate) collection: Collection,
     pub(crate) stages: Vec<Document>,
 }
 
-impl<'a> Query<'a> {
-    pub(crate) fn on(collection: &'a str, filter: Document) -> Self {
+impl Query {
+    /// Starts a pipeline that selects the outbox documents that match `filter`.
+    pub(crate) fn outbox(filter: Document) -> Self {
+        Self::on(Collection::OUTBOX, filter)
+    }
+
+    pub(crate) fn on(collection: Collection, filter: Document) -> Self {
         let stages = vec![doc! { "$match": filter }];
         Self { collection, stages }
     }
@@ -53,8 +58,9 @@ impl<'a> Query<'a> {
         self
     }
 
-    fn command(self) -> Document {
-        doc! { "aggregate": self.collection, "pipeline": self.stages, "cursor": { "batchSize": i32::MAX } }
+    fn command(self, connections: &Connections) -> Document {
+        let name: String = connections.name_of(self.collection);
+        doc! { "aggregate": name, "pipeline": self.stages, "cursor": { "batchSize": i32::MAX } }
     }
 }
 
@@ -78,11 +84,6 @@ impl Connections {
             transaction: None,
             read_concern: "majority",
         }
-    }
-
-    /// Starts a pipeline that selects the outbox documents that match `filter`.
-    pub(crate) fn query(&self, filter: Document) -> Query<'_> {
-        Query::on(self.outbox.name(), filter)
     }
 }
 
@@ -167,16 +168,25 @@ impl<'a> Commands<'a> {
             .map(drop)
     }
 
+    /// Inserts one document into a collection other than the outbox.
+    pub(crate) async fn insert_one(&mut self, into: Collection, document: Document) -> Result<()> {
+        let insert = doc! { "insert": self.connections.name_of(into), "documents": [document] };
+        self.write(insert).await.map(drop)
+    }
+
     /// Sends update statements that do not depend on each other, as an unordered write on a sharded cluster. An
     /// unsharded replica set still applies them in order.
     pub(crate) async fn update_in_any_order(
         &mut self,
-        collection: &str,
+        collection: Collection,
         statements: Vec<Document>,
     ) -> Result<()> {
         for part in parts(statements, PART_LENGTH, size_of_document) {
-            let ordered = self.can_afford_order();
-            self.write(doc! { "update": collection, "updates": part, "ordered": ordered })
+            let (name, ordered) = (
+                self.connections.name_of(collection),
+                self.can_afford_order(),
+            );
+            self.write(doc! { "update": name, "updates": part, "ordered": ordered })
                 .await?;
         }
         Ok(())
@@ -193,12 +203,8 @@ impl<'a> Commands<'a> {
         let statements = changes
             .into_iter()
             .map(|(filter, change)| doc! { "q": filter, "u": change, "multi": true });
-        self.write_all(
-            "update",
-            self.connections.outbox.name(),
-            statements.collect(),
-        )
-        .await
+        self.write_all("update", Collection::OUTBOX, statements.collect())
+            .await
     }
 
     /// Deletes all outbox documents that match each filter, in order. Returns how many were deleted. Each filter must
@@ -207,25 +213,21 @@ impl<'a> Commands<'a> {
         let statements = filters
             .into_iter()
             .map(|filter| doc! { "q": filter, "limit": 0, "hint": "_id_" });
-        self.write_all(
-            "delete",
-            self.connections.outbox.name(),
-            statements.collect(),
-        )
-        .await
+        self.write_all("delete", Collection::OUTBOX, statements.collect())
+            .await
     }
 
     pub(crate) async fn write_all(
         &mut self,
         verb: &str,
-        collection: &str,
+        collection: Collection,
         statements: Vec<Document>,
     ) -> Result<usize> {
         let mut matched = 0;
         for part in parts(statements, PART_LENGTH, size_of_document) {
-            let result = self
-                .write(doc! { verb: collection, format!("{verb}s"): part })
-                .await?;
+            let command =
+                doc! { verb: self.connections.name_of(collection), format!("{verb}s"): part };
+            let result = self.write(command).await?;
             matched += usize::try_from(result.get_i32("n").map_err(malformed)?).unwrap_or(0);
         }
         Ok(matched)
@@ -234,19 +236,27 @@ impl<'a> Commands<'a> {
     /// Reads the outbox documents with these ids, without their payloads and headers. Ids that do not exist are
     /// skipped.
     pub(crate) async fn row_states(&mut self, ids: Vec<Bson>) -> Result<Vec<Row>> {
-        let outbox = self.connections.outbox.name();
-        rows(self.by_ids(outbox, ids, doc! { "p": 0, "hd": 0 }).await?)
+        self.rows_by_id(ids, doc! { "p": 0, "hd": 0 }).await
+    }
+
+    /// Reads the outbox documents with these ids, projected to `fields`.
+    pub(crate) async fn rows_by_id(
+        &mut self,
+        ids: Vec<Bson>,
+        fields: Document,
+    ) -> Result<Vec<Row>> {
+        rows(self.by_ids(Collection::OUTBOX, ids, fields).await?)
     }
 
     pub(crate) async fn by_ids(
         &mut self,
-        collection: &str,
+        collection: Collection,
         ids: Vec<Bson>,
         fields: Document,
     ) -> Result<Vec<RawDocumentBuf>> {
         let mut found = Vec::new();
         for part in id_parts(ids) {
-            let find = doc! { "find": collection, "filter": { "_id": { "$in": part } }, "projection": &fields, "batchSize": i32::MAX };
+            let find = doc! { "find": self.connections.name_of(collection), "filter": { "_id": { "$in": part } }, "projection": &fields, "batchSize": i32::MAX };
             found.extend(self.read(find).await?);
         }
         Ok(found)
@@ -254,18 +264,18 @@ impl<'a> Commands<'a> {
 
     /// Runs the queries and returns their concatenated results. They are combined with `$unionWith` into as few
     /// commands as possible.
-    pub(crate) async fn fetch(&mut self, queries: Vec<Query<'_>>) -> Result<Vec<RawDocumentBuf>> {
+    pub(crate) async fn fetch(&mut self, queries: Vec<Query>) -> Result<Vec<RawDocumentBuf>> {
         let mut found = Vec::new();
         for part in parts(queries, MAX_QUERIES, |query| {
             query.stages.iter().map(size_of_document).sum()
         }) {
             let joined = part.into_iter().reduce(|all, next| {
                 all.then(
-                    doc! { "$unionWith": { "coll": next.collection, "pipeline": next.stages } },
+                    doc! { "$unionWith": { "coll": self.connections.name_of(next.collection), "pipeline": next.stages } },
                 )
             });
             if let Some(joined) = joined {
-                found.extend(self.read(joined.command()).await?);
+                found.extend(self.read(joined.command(self.connections)).await?);
             }
         }
         Ok(found)
@@ -276,9 +286,9 @@ impl<'a> Commands<'a> {
     pub(crate) async fn fetch_hinted(
         &mut self,
         index: &str,
-        query: Query<'_>,
+        query: Query,
     ) -> Result<Vec<RawDocumentBuf>> {
-        let command = query.command();
+        let command = query.command(self.connections);
         match self.read(hinted(&command, index)).await {
             Err(error) if code_in(&error) == Some(BAD_VALUE) && self.transaction.is_none() => {
                 self.read(command).await
@@ -295,13 +305,9 @@ impl<'a> Commands<'a> {
             return Ok(0);
         }
         let limit = i64::try_from(max).unwrap_or(0);
-        let count =
-            doc! { "count": self.connections.outbox.name(), "query": filter, "limit": limit };
-        let send = |count| {
-            let sent = self.connections.command(self.as_read(count)).into_future();
-            self.connections
-                .call(self.operation, self.client_timeout(), sent)
-        };
+        let count = doc! { "count": self.connections.name_of(Collection::OUTBOX), "query": filter, "limit": limit };
+        let (operation, limit) = (self.operation, self.client_timeout());
+        let send = |count| self.connections.run(operation, limit, self.as_read(count));
         let result = match send(hinted(&count, index)).await {
             Err(error) if code_in(&error) == Some(BAD_VALUE) => send(count).await?,
             result => result?,

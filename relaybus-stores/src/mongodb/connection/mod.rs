@@ -11,7 +11,7 @@ use std::sync::atomic::AtomicBool;
 
 use mongodb::bson::RawDocumentBuf;
 use mongodb::options::{ReadPreference, SelectionCriteria};
-use mongodb::{Collection, Database, bson};
+use mongodb::{Database, bson};
 
 use self::clock::ServerClock;
 
@@ -20,19 +20,32 @@ pub(super) use crate::background::lock;
 pub(super) const PRIMARY: SelectionCriteria =
     SelectionCriteria::ReadPreference(ReadPreference::Primary);
 
+/// One of the store's collections, identified by the part of its name that follows the prefix.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Collection(&'static str);
+
+impl Collection {
+    pub(crate) const OUTBOX: Self = Self("outbox");
+    pub(crate) const KEYS: Self = Self("keys");
+    pub(crate) const SESSIONS: Self = Self("sessions");
+    pub(crate) const PAUSES: Self = Self("pauses");
+    pub(crate) const RATE_LIMITS: Self = Self("rate_limits");
+    pub(crate) const TIMERS: Self = Self("timers");
+    pub(crate) const ACTIONS: Self = Self("actions");
+    pub(crate) const REPORTS: Self = Self("reports");
+    pub(crate) const META: Self = Self("meta");
+    /// The events of the TypeScript package.
+    pub(crate) const OLD_EVENTS: Self = Self("events");
+    /// The deliveries of the TypeScript package.
+    pub(crate) const OLD_DELIVERIES: Self = Self("deliveries");
+}
+
 /// The store's database and collections, and what this process has learned about the server.
 #[derive(Debug)]
 pub(crate) struct Connections {
     db: Database,
-    outbox: Collection<RawDocumentBuf>,
-    keys: String,
-    sessions: String,
-    pauses: String,
-    rate_limits: String,
-    timers: String,
-    actions: String,
-    reports: String,
-    meta: String,
+    outbox: mongodb::Collection<RawDocumentBuf>,
+    prefix: String,
     clock: ServerClock,
     /// The operation time of this store's latest acknowledged write command or commit. Reads pass it as
     /// `afterClusterTime`, so that they see that write even after a failover.
@@ -48,7 +61,7 @@ impl Connections {
         &self.db
     }
 
-    pub(crate) fn outbox(&self) -> &Collection<RawDocumentBuf> {
+    pub(crate) fn outbox(&self) -> &mongodb::Collection<RawDocumentBuf> {
         &self.outbox
     }
 
@@ -56,36 +69,9 @@ impl Connections {
         &self.clock
     }
 
-    pub(crate) fn keys(&self) -> &str {
-        &self.keys
-    }
-
-    pub(crate) fn sessions(&self) -> &str {
-        &self.sessions
-    }
-
-    pub(crate) fn pauses(&self) -> &str {
-        &self.pauses
-    }
-
-    pub(crate) fn rate_limits(&self) -> &str {
-        &self.rate_limits
-    }
-
-    pub(crate) fn timers(&self) -> &str {
-        &self.timers
-    }
-
-    pub(crate) fn actions(&self) -> &str {
-        &self.actions
-    }
-
-    pub(crate) fn reports(&self) -> &str {
-        &self.reports
-    }
-
-    pub(crate) fn meta(&self) -> &str {
-        &self.meta
+    /// Returns the name of `collection` in the database.
+    pub(crate) fn name_of(&self, collection: Collection) -> String {
+        [self.prefix.as_str(), collection.0].concat()
     }
 }
 

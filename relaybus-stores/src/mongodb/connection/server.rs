@@ -25,14 +25,7 @@ impl Connections {
     pub(crate) fn new(db: Database, prefix: &str) -> Self {
         Self {
             outbox: db.collection(&format!("{prefix}outbox")),
-            keys: format!("{prefix}keys"),
-            sessions: format!("{prefix}sessions"),
-            pauses: format!("{prefix}pauses"),
-            rate_limits: format!("{prefix}rate_limits"),
-            timers: format!("{prefix}timers"),
-            actions: format!("{prefix}actions"),
-            reports: format!("{prefix}reports"),
-            meta: format!("{prefix}meta"),
+            prefix: prefix.to_owned(),
             db,
             clock: ServerClock::default(),
             last_write_time: Mutex::default(),
@@ -71,15 +64,26 @@ impl Connections {
         result.map_err(|error| store_error(operation, error))
     }
 
+    /// Sends `command` to the primary as it is, through [`Self::call`].
+    pub(crate) async fn run(
+        &self,
+        what: &str,
+        limit: Duration,
+        command: Document,
+    ) -> Result<Document> {
+        let sent = self.command(command).into_future();
+        self.call(what, limit, sent).await
+    }
+
     /// Sends `hello`, rejects a standalone or outdated server, and records whether the deployment is sharded. Returns
     /// the server's time.
     pub(crate) async fn hello(&self) -> Result<Timestamp> {
         let (sent, hello): (Instant, Document) = retry_read(|| async {
             let sent: Instant = instant();
-            let hello = self.command(doc! { "hello": 1 }).into_future();
             // If the server is unreachable, let the driver's server selection time out before this call does. The
             // driver's error is more helpful, because it lists the hosts that it tried.
-            Ok((sent, self.call("reach MongoDB", TIMEOUT * 2, hello).await?))
+            let hello = self.run("reach MongoDB", TIMEOUT * 2, doc! { "hello": 1 });
+            Ok((sent, hello.await?))
         })
         .await?;
         let is_sharded = hello.get_str("msg").ok() == Some("isdbgrid");

@@ -19,6 +19,7 @@ use relaybus::store::{DeliveryId, ERASED_HEADERS};
 use relaybus::{Result, clock::Timestamp, event::EventId, registry::HandlerId};
 
 use super::Operator;
+use super::changes::deliver;
 use crate::mongodb::connection::commands::Commands;
 use crate::mongodb::encoding::documents::{Row, event_id, separate_id, without_delivery};
 
@@ -26,32 +27,31 @@ impl Operator {
     pub(super) async fn read_facts(&self, sought: &[Sought]) -> Result<Vec<DeliveryFacts>> {
         facts(&mut self.admin_commands().in_snapshot_everywhere(), sought).await
     }
+}
 
-    /// Makes the handled events look as if they never had the handler, and then delivers them to it. An erased event keeps the
-    /// handler, and loses only its entry in the completion history.
-    pub(super) async fn deliver_again(
-        &self,
-        commands: &mut Commands<'_>,
-        handler: &HandlerId,
-        events: &[EventId],
-        now: Timestamp,
-    ) -> Result<usize> {
-        let sought = |event: &EventId| (DeliveryId::new(handler.clone(), event.clone()), None);
-        let found = facts(commands, &Vec::from_iter(events.iter().map(sought))).await?;
-        let all = events.iter().zip(found);
-        let handled = all.filter(|(_, facts)| facts.outcome() == DeliveryOutcome::Done);
-        let handled = Vec::from_iter(handled.map(|(event, _)| event.clone()));
-        let records = Vec::from_iter(handled.iter().map(|event| separate_id(event, handler)));
-        let records = doc! { "_id": { "$in": records } };
-        commands.delete(vec![records]).await?;
-        let ids = Vec::from_iter(handled.iter().map(event_id));
-        let embedded = doc! { "_id": { "$in": &ids }, "h": handler.as_str() };
-        let intact = doc! { "_id": { "$in": &ids }, "hd": { "$ne": ERASED_HEADERS } };
-        let forget = doc! { "$pull": { "hs": handler.as_str() }, "$inc": { "g": 1_i64 } };
-        let changes = vec![(embedded, without_delivery()), (intact, forget)];
-        commands.update(changes).await?;
-        self.deliver(commands, handler, &handled, now).await
-    }
+/// Makes the handled events look as if they never had the handler, and then delivers them to it. An erased event keeps the
+/// handler, and loses only its entry in the completion history.
+pub(super) async fn deliver_again(
+    commands: &mut Commands<'_>,
+    handler: &HandlerId,
+    events: &[EventId],
+    now: Timestamp,
+) -> Result<usize> {
+    let sought = |event: &EventId| (DeliveryId::new(handler.clone(), event.clone()), None);
+    let found = facts(commands, &Vec::from_iter(events.iter().map(sought))).await?;
+    let all = events.iter().zip(found);
+    let handled = all.filter(|(_, facts)| facts.outcome() == DeliveryOutcome::Done);
+    let handled = Vec::from_iter(handled.map(|(event, _)| event.clone()));
+    let records = Vec::from_iter(handled.iter().map(|event| separate_id(event, handler)));
+    let records = doc! { "_id": { "$in": records } };
+    commands.delete(vec![records]).await?;
+    let ids = Vec::from_iter(handled.iter().map(event_id));
+    let embedded = doc! { "_id": { "$in": &ids }, "h": handler.as_str() };
+    let intact = doc! { "_id": { "$in": &ids }, "hd": { "$ne": ERASED_HEADERS } };
+    let forget = doc! { "$pull": { "hs": handler.as_str() }, "$inc": { "g": 1_i64 } };
+    let changes = vec![(embedded, without_delivery()), (intact, forget)];
+    commands.update(changes).await?;
+    deliver(commands, handler, &handled, now).await
 }
 
 /// Reads the events' documents and the deliveries' separate ones with one command.

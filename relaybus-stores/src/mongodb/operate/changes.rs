@@ -13,7 +13,8 @@ use relaybus::registry::HandlerId;
 use relaybus::store::operate::Delivery;
 use relaybus::{Result, clock::Timestamp};
 
-use super::Operator;
+use super::sessions::holders_of;
+use crate::mongodb::connection::Collection;
 use crate::mongodb::connection::commands::{Commands, id_parts};
 use crate::mongodb::dispatch::settle::{dead_letter_update, park_update};
 use crate::mongodb::encoding::documents::{
@@ -22,176 +23,161 @@ use crate::mongodb::encoding::documents::{
 use crate::mongodb::error::malformed;
 use crate::mongodb::retention::removal::remove_unhandled;
 
-impl Operator {
-    pub(super) async fn requeue(
-        &self,
-        commands: &mut Commands<'_>,
-        letters: &[(Delivery, Timestamp)],
-        now: Timestamp,
-    ) -> Result<usize> {
-        let named = letters.iter().map(|(letter, _)| letter).collect();
-        let mut changes = Vec::new();
-        let unchanged = self.unchanged(commands, named).await?;
-        for (row, (letter, due_at)) in unchanged.into_iter().zip(letters) {
-            if let Some(row) = row.filter(is_dead) {
-                let update = requeue_update(letter.id.event_id(), &row, *due_at, now);
-                changes.push((doc! { "_id": &row.id }, update));
+pub(super) async fn requeue(
+    commands: &mut Commands<'_>,
+    letters: &[(Delivery, Timestamp)],
+    now: Timestamp,
+) -> Result<usize> {
+    let named = letters.iter().map(|(letter, _)| letter).collect();
+    let mut changes = Vec::new();
+    let found = unchanged(commands, named).await?;
+    for (row, (letter, due_at)) in found.into_iter().zip(letters) {
+        if let Some(row) = row.filter(is_dead) {
+            let update = requeue_update(letter.id.event_id(), &row, *due_at, now);
+            changes.push((doc! { "_id": &row.id }, update));
+        }
+    }
+    commands.update(changes).await
+}
+
+pub(super) async fn discard(
+    commands: &mut Commands<'_>,
+    deliveries: &[Delivery],
+    has_status: fn(&Row) -> bool,
+) -> Result<usize> {
+    let found = unchanged(commands, deliveries.iter().collect());
+    let rows = found.await?.into_iter().flatten().filter(has_status);
+    remove_unhandled(commands, rows.collect()).await
+}
+
+pub(super) async fn run_now(
+    commands: &mut Commands<'_>,
+    delivery: &Delivery,
+    now: Timestamp,
+) -> Result<usize> {
+    let found = pending(commands, delivery).await?;
+    let Some(row) = found.filter(|row| row.due > now.as_micros()) else {
+        return Ok(0);
+    };
+    let due = doc! { due_field(row.key.as_ref()): now.as_micros() };
+    let change = doc! { "$set": due, "$unset": { "y": 1 }, "$inc": { "c": 1_i64 } };
+    commands
+        .update(vec![(doc! { "_id": row.id }, change)])
+        .await
+}
+
+pub(super) async fn give_up(
+    commands: &mut Commands<'_>,
+    delivery: &Delivery,
+    error: &str,
+    parks: bool,
+    now: Timestamp,
+) -> Result<usize> {
+    let Some(row) = pending(commands, delivery).await? else {
+        return Ok(0);
+    };
+    let change = match parks {
+        true => park_update(delivery.id.handler(), row.due, error, now),
+        false => dead_letter_update(
+            delivery.id.handler(),
+            due_field(row.key.as_ref()),
+            error,
+            now,
+        ),
+    };
+    commands
+        .update(vec![(doc! { "_id": row.id }, change)])
+        .await
+}
+
+pub(super) async fn deliver(
+    commands: &mut Commands<'_>,
+    handler: &HandlerId,
+    events: &[EventId],
+    now: Timestamp,
+) -> Result<usize> {
+    let ids = events.iter().map(event_id).collect();
+    let fields = doc! { "n": 1, "t": 1, "k": 1, "ko": 1, "b": 1, "hs": 1, "da": 1, "hd": 1 };
+    let (mut deliveries, mut gains) = (Vec::new(), Vec::new());
+    for found in commands.by_ids(Collection::OUTBOX, ids, fields).await? {
+        let mut row = Row::read(&found).map_err(malformed)?;
+        let accepts: bool = !row.is_erased() && !row.handlers.contains(handler);
+        let Some(event) = row.event_id.filter(|_| accepts) else {
+            continue;
+        };
+        // The join of the first delivery has given the event a key and a later position. A new delivery joins on its own,
+        // and a microsecond keeps it ahead of the events with the same due time that have not moved yet.
+        let has_moved: bool = row.unordered_key.is_some() && row.key.take().is_some();
+        let lead = Duration::from_micros(has_moved.into());
+        let due_at = row.delayed_until.map_or(now, |at| at.before(lead));
+        let bucket = i32::from(bucket_of(lane(
+            &event,
+            row.key.as_ref().or(row.unordered_key.as_ref()),
+        )));
+        let mut pending = doc! { due_field(row.key.as_ref()): due_at.as_micros(), "l": bucket };
+        if due_at > now {
+            pending.insert("y", true);
+        }
+        let mut shared = Document::try_from(found).map_err(malformed)?;
+        shared.remove("hs");
+        shared.remove("da");
+        if has_moved {
+            shared.remove("k");
+        }
+        if let (Some(Bson::String(headers)), None) = (shared.remove("hd"), &row.key) {
+            let (queue, tenant) = queue_fields(&Headers::stored(headers));
+            if let Some(queue) = queue {
+                pending.insert("q", queue.as_str());
+            }
+            if let Some(tenant) = tenant {
+                pending.insert("tn", tenant);
             }
         }
-        commands.update(changes).await
+        let shared = RawDocumentBuf::try_from(&shared).map_err(malformed)?;
+        deliveries.push(copy_for(shared, &event, handler, pending)?);
+        gains.push(row.id);
     }
+    commands.insert(&deliveries).await?;
+    let gain = |ids| {
+        (
+            doc! { "_id": { "$in": ids } },
+            doc! { "$push": { "hs": handler.as_str() } },
+        )
+    };
+    commands
+        .update(id_parts(gains).into_iter().map(gain).collect())
+        .await
+}
 
-    pub(super) async fn discard(
-        &self,
-        commands: &mut Commands<'_>,
-        deliveries: &[Delivery],
-        has_status: fn(&Row) -> bool,
-    ) -> Result<usize> {
-        let found = self.unchanged(commands, deliveries.iter().collect());
-        let rows = found.await?.into_iter().flatten().filter(has_status);
-        remove_unhandled(commands, rows.collect()).await
-    }
+async fn pending(commands: &mut Commands<'_>, delivery: &Delivery) -> Result<Option<Row>> {
+    let mut found = unchanged(commands, vec![delivery]).await?;
+    Ok(found.pop().flatten().filter(is_pending))
+}
 
-    pub(super) async fn run_now(
-        &self,
-        commands: &mut Commands<'_>,
-        delivery: &Delivery,
-        now: Timestamp,
-    ) -> Result<usize> {
-        let pending = self.pending(commands, delivery).await?;
-        let Some(row) = pending.filter(|row| row.due > now.as_micros()) else {
-            return Ok(0);
-        };
-        let due = doc! { due_field(row.key.as_ref()): now.as_micros() };
-        let change = doc! { "$set": due, "$unset": { "y": 1 }, "$inc": { "c": 1_i64 } };
-        commands
-            .update(vec![(doc! { "_id": row.id }, change)])
-            .await
+/// Reads the current document of each delivery. An entry is `None` if the delivery's position or claim counter has
+/// changed since the admin query returned it, or if a session holds it.
+async fn unchanged(
+    commands: &mut Commands<'_>,
+    deliveries: Vec<&Delivery>,
+) -> Result<Vec<Option<Row>>> {
+    let mut ids = Vec::new();
+    for Delivery { id, .. } in &deliveries {
+        let separate = separate_id(id.event_id(), id.handler());
+        ids.extend([event_id(id.event_id()), separate]);
     }
-
-    pub(super) async fn give_up(
-        &self,
-        commands: &mut Commands<'_>,
-        delivery: &Delivery,
-        error: &str,
-        parks: bool,
-        now: Timestamp,
-    ) -> Result<usize> {
-        let Some(row) = self.pending(commands, delivery).await? else {
-            return Ok(0);
-        };
-        let change = match parks {
-            true => park_update(delivery.id.handler(), row.due, error, now),
-            false => dead_letter_update(
-                delivery.id.handler(),
-                due_field(row.key.as_ref()),
-                error,
-                now,
-            ),
-        };
-        commands
-            .update(vec![(doc! { "_id": row.id }, change)])
-            .await
-    }
-
-    pub(super) async fn deliver(
-        &self,
-        commands: &mut Commands<'_>,
-        handler: &HandlerId,
-        events: &[EventId],
-        now: Timestamp,
-    ) -> Result<usize> {
-        let ids = events.iter().map(event_id).collect();
-        let fields = doc! { "n": 1, "t": 1, "k": 1, "ko": 1, "b": 1, "hs": 1, "da": 1, "hd": 1 };
-        let (mut deliveries, mut gains) = (Vec::new(), Vec::new());
-        for found in commands
-            .by_ids(self.db.connections.outbox().name(), ids, fields)
-            .await?
-        {
-            let mut row = Row::read(&found).map_err(malformed)?;
-            let accepts: bool = !row.is_erased() && !row.handlers.contains(handler);
-            let Some(event) = row.event_id.filter(|_| accepts) else {
-                continue;
-            };
-            // The join of the first delivery has given the event a key and a later position. A new delivery joins on its own,
-            // and a microsecond keeps it ahead of the events with the same due time that have not moved yet.
-            let has_moved: bool = row.unordered_key.is_some() && row.key.take().is_some();
-            let lead = Duration::from_micros(has_moved.into());
-            let due_at = row.delayed_until.map_or(now, |at| at.before(lead));
-            let bucket = i32::from(bucket_of(lane(
-                &event,
-                row.key.as_ref().or(row.unordered_key.as_ref()),
-            )));
-            let mut pending = doc! { due_field(row.key.as_ref()): due_at.as_micros(), "l": bucket };
-            if due_at > now {
-                pending.insert("y", true);
-            }
-            let mut shared = Document::try_from(found).map_err(malformed)?;
-            shared.remove("hs");
-            shared.remove("da");
-            if has_moved {
-                shared.remove("k");
-            }
-            if let (Some(Bson::String(headers)), None) = (shared.remove("hd"), &row.key) {
-                let (queue, tenant) = queue_fields(&Headers::stored(headers));
-                if let Some(queue) = queue {
-                    pending.insert("q", queue.as_str());
-                }
-                if let Some(tenant) = tenant {
-                    pending.insert("tn", tenant);
-                }
-            }
-            let shared = RawDocumentBuf::try_from(&shared).map_err(malformed)?;
-            deliveries.push(copy_for(shared, &event, handler, pending)?);
-            gains.push(row.id);
-        }
-        commands.insert(&deliveries).await?;
-        let gain = |ids| {
-            (
-                doc! { "_id": { "$in": ids } },
-                doc! { "$push": { "hs": handler.as_str() } },
-            )
-        };
-        commands
-            .update(id_parts(gains).into_iter().map(gain).collect())
-            .await
-    }
-
-    async fn pending(
-        &self,
-        commands: &mut Commands<'_>,
-        delivery: &Delivery,
-    ) -> Result<Option<Row>> {
-        let mut found = self.unchanged(commands, vec![delivery]).await?;
-        Ok(found.pop().flatten().filter(is_pending))
-    }
-
-    /// Reads the current document of each delivery. An entry is `None` if the delivery's position or claim counter has
-    /// changed since the admin query returned it, or if a session holds it.
-    async fn unchanged(
-        &self,
-        commands: &mut Commands<'_>,
-        deliveries: Vec<&Delivery>,
-    ) -> Result<Vec<Option<Row>>> {
-        let mut ids = Vec::new();
-        for Delivery { id, .. } in &deliveries {
-            let separate = separate_id(id.event_id(), id.handler());
-            ids.extend([event_id(id.event_id()), separate]);
-        }
-        let found = commands.row_states(ids).await?;
-        let holders = self.holders_of(commands, &found).await?;
-        // Compare the position (the number that orders stored events) too. If an event was purged and published again
-        // under the same id, only its new position may distinguish it from the one that the operator selected.
-        let mut free: HashMap<_, _> = found
-            .into_iter()
-            .filter(|row| holders.of(row).is_none())
-            .filter_map(|row| Some(((row.delivery_id()?, row.position, row.claims), row)))
-            .collect();
-        Ok(deliveries
-            .iter()
-            .map(|one| free.remove(&(one.id.clone(), one.position, one.claims)))
-            .collect())
-    }
+    let found = commands.row_states(ids).await?;
+    let holders = holders_of(commands, &found).await?;
+    // Compare the position (the number that orders stored events) too. If an event was purged and published again
+    // under the same id, only its new position may distinguish it from the one that the operator selected.
+    let mut free: HashMap<_, _> = found
+        .into_iter()
+        .filter(|row| holders.of(row).is_none())
+        .filter_map(|row| Some(((row.delivery_id()?, row.position, row.claims), row)))
+        .collect();
+    Ok(deliveries
+        .iter()
+        .map(|one| free.remove(&(one.id.clone(), one.position, one.claims)))
+        .collect())
 }
 
 pub(super) fn is_dead(row: &Row) -> bool {

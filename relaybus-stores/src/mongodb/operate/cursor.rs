@@ -10,6 +10,7 @@ use relaybus::store::operate::{Page, invalid_cursor};
 use relaybus::store::stable_hash;
 
 use super::Operator;
+use crate::mongodb::connection::commands::Query;
 use crate::mongodb::encoding::documents::{Row, number_at};
 use crate::mongodb::error::malformed;
 
@@ -50,10 +51,7 @@ impl Operator {
             let mut left = limit.saturating_add(MAX_POSITION_TIES);
             for range in index_range.ranges(after.as_deref()) {
                 let filter = doc! { "$and": [&index_range.filter, range] };
-                let query = self
-                    .db
-                    .connections
-                    .query(filter)
+                let query = Query::outbox(filter)
                     .top(left, index_range.sort())
                     .then(shape.clone());
                 let mut commands = self.admin_commands();

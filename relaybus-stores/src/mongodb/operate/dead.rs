@@ -51,7 +51,7 @@ impl Operator {
     ) -> Result<Vec<DeadGroup>> {
         let mut commands = self.admin_commands();
         let ends = |up_to, direction: i32| {
-            self.group_range(handler, i32::MIN, up_to)
+            group_range(handler, i32::MIN, up_to)
                 .then(doc! { "$sort": { "h": direction, "e": direction, "x": direction } })
                 .then(doc! { "$group": { "_id": "$e", "x": { "$first": "$x" } } })
         };
@@ -83,7 +83,7 @@ impl Operator {
         max: u64,
     ) -> Result<BTreeMap<i32, u64>> {
         let count = |from, to, max: u64| {
-            self.group_range(handler, from, to)
+            group_range(handler, from, to)
                 .top(max.max(1).try_into().unwrap_or(usize::MAX), doc! { "e": 1 })
                 .then(doc! { "$group": { "_id": "$e", "count": { "$sum": 1 } } })
         };
@@ -114,12 +114,10 @@ impl Operator {
         counts.append(&mut by_group(counted, "count"));
         Ok(counts)
     }
+}
 
-    fn group_range(&self, handler: &HandlerId, from: i32, to: i32) -> Query<'_> {
-        self.db
-            .connections
-            .query(doc! { "h": handler.as_str(), "e": { "$gte": from, "$lte": to } })
-    }
+fn group_range(handler: &HandlerId, from: i32, to: i32) -> Query {
+    Query::outbox(doc! { "h": handler.as_str(), "e": { "$gte": from, "$lte": to } })
 }
 
 fn by_group<N: TryFrom<i64>>(groups: Vec<RawDocumentBuf>, name: &str) -> BTreeMap<i32, N> {

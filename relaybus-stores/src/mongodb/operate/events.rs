@@ -28,9 +28,9 @@ impl Operator {
             let items = events.take(limit).collect();
             Page { items, next }
         };
-        let of_ids = |ids: Document| self.db.connections.query(doc! { "_id": ids });
+        let of_ids = |ids: Document| Query::outbox(doc! { "_id": ids });
         let shape: Document = without_large_bodies(limit);
-        let queries: Vec<Query<'_>> = match search {
+        let queries: Vec<Query> = match search {
             EventSearch::Ids(ids) => {
                 let parts = id_parts(ids.iter().map(event_id).collect()).into_iter();
                 parts.map(|part| of_ids(doc! { "$in": part })).collect()
@@ -76,12 +76,8 @@ impl Operator {
         if let Some((at, n)) = start.map(parse).transpose()? {
             filter = doc! { "at": { "$lte": at }, "$nor": [{ "at": at, "n": { "$gte": n } }] };
         }
-        let newest_first = |filter: Document| {
-            self.db
-                .connections
-                .query(filter)
-                .then(doc! { "$sort": { "at": -1, "n": -1 } })
-        };
+        let newest_first =
+            |filter: Document| Query::outbox(filter).then(doc! { "$sort": { "at": -1, "n": -1 } });
         let mut commands = self.admin_commands();
         let last = newest_first(filter.clone())
             .then(doc! { "$project": { "_id": 0, "at": 1, "n": 1 } })

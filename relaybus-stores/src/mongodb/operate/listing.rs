@@ -18,7 +18,7 @@ use relaybus::store::{
 use super::Operator;
 use super::events::without_large_bodies;
 use crate::mongodb::connection::commands::{Query, id_parts, rows};
-use crate::mongodb::dispatch::lease::document::epoch_of;
+use crate::mongodb::dispatch::lease::document::{epoch_of, peers};
 use crate::mongodb::encoding::documents::{PARKED, Row, event_id, id_of};
 
 const LISTING: &str = "list what is stored";
@@ -74,7 +74,7 @@ impl Operator {
         query: &DeliveryQuery,
         mut limit: usize,
         processing: &Processing,
-    ) -> Vec<Query<'_>> {
+    ) -> Vec<Query> {
         let history = self.db.options.history.then(|| with_field("z"));
         let states: Vec<Document> = match query.status {
             None => ["u", "d", "x"]
@@ -99,9 +99,7 @@ impl Operator {
             Some(DeliveryStatus::Completed) => history.into_iter().collect(),
         };
         let first = |state| {
-            self.db
-                .connections
-                .query(doc! { "$and": conditions(query, state) })
+            Query::outbox(doc! { "$and": conditions(query, state) })
                 .top(limit + 1, doc! { "n": 1, "h": 1 })
                 .then(doc! { "$project": { "p": 0, "hd": 0 } })
         };
@@ -111,7 +109,7 @@ impl Operator {
     async fn processing(&self) -> Result<Processing> {
         let mut commands = self.db.connections.commands(LISTING);
         let mut processing = Processing::new();
-        for session in self.sessions.peers(&mut commands).await? {
+        for session in peers(&mut commands).await? {
             for held in session.in_flight(&mut commands).await? {
                 let lease = held.row.lease(epoch_of(&session.lease.owner));
                 processing.extend(lease.map(|lease| (lease.delivery_id(), lease)));
@@ -137,10 +135,7 @@ impl Operator {
                 filter.insert("t", event_type.as_str());
             }
             if events.len() <= limit {
-                let page = self
-                    .db
-                    .connections
-                    .query(filter)
+                let page = Query::outbox(filter)
                     .top(limit + 1 - events.len(), doc! { "_id": 1 })
                     .then(without_large_bodies(limit));
                 let mut found = rows(

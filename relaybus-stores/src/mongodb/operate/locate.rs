@@ -11,20 +11,14 @@ use relaybus::store::operate::{Chain, Counting, Delivery, Located};
 
 use super::Operator;
 use super::events::stored_event;
-use crate::mongodb::connection::commands::rows;
+use super::sessions::held;
+use crate::mongodb::connection::commands::{Query, rows};
 use crate::mongodb::encoding::documents::{Row, event_id, separate_id};
 
 impl Operator {
     pub(super) async fn read_located(&self, id: &EventId) -> Result<Option<Located>> {
         let mut commands = self.admin_commands();
-        let found = commands
-            .by_ids(
-                self.db.connections.outbox().name(),
-                vec![event_id(id)],
-                doc! {},
-            )
-            .await?;
-        let mut found = rows(found)?;
+        let mut found: Vec<Row> = commands.rows_by_id(vec![event_id(id)], doc! {}).await?;
         let Some(event) = found.first_mut().and_then(stored_event) else {
             return Ok(None);
         };
@@ -77,16 +71,12 @@ impl Operator {
             doc! { "h": handler.as_str(), "k": key.as_str(), "n": { side: position }, "l": { "$gte": 0 } }
         };
         let mut commands = self.admin_commands();
-        let mut first = self.held(&mut commands, Some(handler)).await?;
+        let mut first = held(&mut commands, Some(handler)).await?;
         first.retain(|row| row.key == delivery.key);
         first.sort_by_key(|row| row.position);
         first.truncate(1);
         if first.is_empty() {
-            let earliest = self
-                .db
-                .connections
-                .query(of_key("$gte", i64::MIN))
-                .top(1, doc! { "n": 1 });
+            let earliest = Query::outbox(of_key("$gte", i64::MIN)).top(1, doc! { "n": 1 });
             first = rows(commands.fetch_hinted("order", earliest).await?)?;
         }
         let Some(first) = self.deliveries(first).await?.pop() else {

@@ -59,12 +59,15 @@ use relaybus::store::{DeliveryId, DeliveryPage, DeliveryQuery, EventPage, EventQ
 use tokio::sync::Semaphore;
 
 use super::append::Publisher;
+use super::connection::Collection;
 use super::connection::commands::Commands;
+use super::connection::server::TIMEOUT;
 use super::db::Db;
 use super::dispatch::Sessions;
+use super::error::{DUPLICATE, can_retry_transaction, code_in};
 use super::retention::Retention;
 use super::schema::Schema;
-use super::transaction::Transactions;
+use super::transaction::{Backoff, Transactions};
 use crate::forward::forward;
 use crate::optional_steps::index_problem;
 
@@ -198,13 +201,7 @@ impl AdminStore for Operator {
     }
 
     fn has_timers(&self) -> Answer<'_, bool> {
-        Box::pin(async move {
-            Ok(!self
-                .schema
-                .indexes(self.db.connections.timers())
-                .await?
-                .is_empty())
-        })
+        Box::pin(async move { Ok(!self.schema.indexes(Collection::TIMERS).await?.is_empty()) })
     }
 
     fn step<'a>(&'a self, step: &'a Step) -> Answer<'a, Record> {
@@ -225,5 +222,18 @@ impl AdminStore for Operator {
         name: Option<&'a str>,
     ) -> Answer<'a, ()> {
         Box::pin(self.remove_reports(kind as i32, range, name))
+    }
+}
+
+/// Repeats a transaction while it conflicts with another one, which may also have inserted the same document first.
+async fn retry_conflicts<T, F: Future<Output = Result<T>>>(attempt: impl Fn() -> F) -> Result<T> {
+    let mut backoff = Backoff::new(TIMEOUT);
+    loop {
+        match attempt().await {
+            Err(error)
+                if (can_retry_transaction(&error) || code_in(&error) == Some(DUPLICATE))
+                    && backoff.wait_after(&error).await => {}
+            result => return result,
+        }
     }
 }

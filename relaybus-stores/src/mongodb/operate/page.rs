@@ -12,8 +12,7 @@ use relaybus::{Result, observe::ErrorInfo};
 use super::Operator;
 use super::cursor::IndexRange;
 use super::dead::range_filter;
-use super::sessions::Holders;
-use crate::mongodb::connection::commands::rows;
+use super::sessions::{Holders, holders_of};
 use crate::mongodb::encoding::documents::{PARKED, Row, event_id};
 
 impl Operator {
@@ -39,15 +38,13 @@ impl Operator {
     /// and when its event was stored.
     pub(super) async fn deliveries(&self, found: Vec<Row>) -> Result<Vec<Delivery>> {
         let mut commands = self.admin_commands();
-        let holders = self.holders_of(&mut commands, &found).await?;
+        let holders = holders_of(&mut commands, &found).await?;
         let separate = found.iter().filter(|row| row.stored_at.is_none());
         let ids = separate
             .filter_map(|row| row.event_id.as_ref().map(event_id))
             .collect();
-        let events = commands
-            .by_ids(self.db.connections.outbox().name(), ids, doc! { "at": 1 })
-            .await?;
-        let stored: HashMap<_, _> = rows(events)?
+        let events: Vec<Row> = commands.rows_by_id(ids, doc! { "at": 1 }).await?;
+        let stored: HashMap<_, _> = events
             .into_iter()
             .map(|row| (row.event_id, row.stored_at))
             .collect();

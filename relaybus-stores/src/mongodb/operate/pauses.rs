@@ -7,13 +7,14 @@ use relaybus::store::operate::{Change, Pause, PauseTarget};
 use relaybus::{Result, clock::Timestamp};
 
 use super::Operator;
+use crate::mongodb::connection::Collection;
 use crate::mongodb::connection::commands::{Commands, Query};
 use crate::mongodb::dispatch::lease::paused::target_in;
 use crate::mongodb::encoding::documents::number_at;
 
 impl Operator {
     pub(super) async fn read_pauses(&self) -> Result<Vec<Pause>> {
-        let query = Query::on(self.db.connections.pauses(), doc! {});
+        let query = Query::on(Collection::PAUSES, doc! {});
         let all = self.admin_commands().fetch(vec![query]).await?;
         let pauses = all.iter().filter_map(|pause| {
             let text = |name| pause.get_str(name).unwrap_or_default().to_owned();
@@ -25,19 +26,6 @@ impl Operator {
             })
         });
         Ok(pauses.collect())
-    }
-
-    pub(super) async fn pause(&self, commands: &mut Commands<'_>, pause: &Pause) -> Result<usize> {
-        let mut document = named(&pause.target);
-        let known = Query::on(self.db.connections.pauses(), document.clone());
-        if !commands.fetch(vec![known]).await?.is_empty() {
-            return Ok(0);
-        }
-        document.extend(doc! { "since": pause.since.as_micros(), "actor": &pause.actor, "reason": &pause.reason });
-        commands
-            .write(doc! { "insert": self.db.connections.pauses(), "documents": [document] })
-            .await?;
-        Ok(1)
     }
 
     pub(super) async fn resume(
@@ -52,13 +40,26 @@ impl Operator {
         }
         let statement = doc! { "q": filter, "limit": 0 };
         let mut affected = commands
-            .write_all("delete", self.db.connections.pauses(), vec![statement])
+            .write_all("delete", Collection::PAUSES, vec![statement])
             .await?;
         if let Some(handler) = change.ends_rate_limits_of() {
             affected += self.sessions.end_rate_limits(commands, handler).await?;
         }
         Ok(affected.min(1))
     }
+}
+
+pub(super) async fn pause(commands: &mut Commands<'_>, pause: &Pause) -> Result<usize> {
+    let mut document = named(&pause.target);
+    let known = Query::on(Collection::PAUSES, document.clone());
+    if !commands.fetch(vec![known]).await?.is_empty() {
+        return Ok(0);
+    }
+    document.extend(
+        doc! { "since": pause.since.as_micros(), "actor": &pause.actor, "reason": &pause.reason },
+    );
+    commands.insert_one(Collection::PAUSES, document).await?;
+    Ok(1)
 }
 
 fn named(target: &PauseTarget) -> Document {

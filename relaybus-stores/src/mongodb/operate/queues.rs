@@ -10,7 +10,7 @@ use relaybus::{Result, clock::Timestamp};
 
 use super::Operator;
 use super::listing::with_field;
-use crate::mongodb::connection::commands::rows;
+use crate::mongodb::connection::commands::{Query, rows};
 use crate::mongodb::encoding::documents::{PARKED, number_at};
 
 impl Operator {
@@ -20,7 +20,7 @@ impl Operator {
         now: Timestamp,
     ) -> Result<Vec<Queue>> {
         let mut held = BTreeMap::<_, Vec<i64>>::new();
-        for row in self.held(&mut self.admin_commands(), None).await? {
+        for row in super::sessions::held(&mut self.admin_commands(), None).await? {
             held.entry(row.handler).or_default().push(row.due);
         }
         let mut queues = Vec::new();
@@ -61,11 +61,8 @@ impl Operator {
                 .await?;
             let not_due = doc! { "h": handler.as_str(), field: { "$gt": now, "$ne": PARKED } };
             later += commands.count(index, not_due, room(later)).await?;
-            let first = self
-                .db
-                .connections
-                .query(those(field, "$lte", now))
-                .top(held.len() + 1, doc! { field: 1 });
+            let first =
+                Query::outbox(those(field, "$lte", now)).top(held.len() + 1, doc! { field: 1 });
             oldest.push(first.then(doc! { "$project": { "_id": 0, field: 1 } }));
         }
         let oldest = rows(commands.fetch(oldest).await?)?;
@@ -94,10 +91,7 @@ impl Operator {
         let (handler, after) = (handler.as_str(), after.as_micros());
         let keyed = doc! { "h": handler, "d": { "$gt": after, "$ne": PARKED }, "a": { "$gt": 0 } };
         let keyed = Count::up_to(commands.count("failing", keyed, max).await?, max);
-        let mut later = self
-            .db
-            .connections
-            .query(doc! { "h": handler, "u": { "$gt": after } });
+        let mut later = Query::outbox(doc! { "h": handler, "u": { "$gt": after } });
         if let Ok(max) = i64::try_from(max) {
             later = later.then(doc! { "$limit": max });
         }
@@ -122,10 +116,7 @@ impl Operator {
     ) -> Result<BTreeMap<HandlerId, Vec<String>>> {
         let mut queries = Vec::new();
         for &field in fields {
-            let jumps = self
-                .db
-                .connections
-                .query(with_field(field))
+            let jumps = Query::outbox(with_field(field))
                 .then(doc! { "$sort": { "h": 1 } })
                 .then(doc! { "$group": { "_id": "$h" } });
             queries.push(jumps.then(doc! { "$set": { "field": field } }));

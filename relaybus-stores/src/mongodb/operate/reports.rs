@@ -10,6 +10,7 @@ use relaybus::store::{StateKind, StateStore};
 use relaybus::{Result, clock::Timestamp};
 
 use super::Operator;
+use crate::mongodb::connection::Collection;
 use crate::mongodb::connection::commands::Query;
 use crate::mongodb::encoding::documents::{long, number_at};
 
@@ -18,10 +19,7 @@ const ALWAYS: Range<Timestamp> = Timestamp::EPOCH..Timestamp::MAX;
 impl StateStore for Operator {
     fn read_state(&self, kind: StateKind) -> Answer<'_, Vec<(String, String)>> {
         self.with_query_permit(async move {
-            let all = Query::on(
-                self.db.connections.reports(),
-                range_filter(kind as i32, ALWAYS),
-            );
+            let all = Query::on(Collection::REPORTS, range_filter(kind as i32, ALWAYS));
             let found = self.admin_commands().fetch(vec![all]).await?;
             let texts = found
                 .iter()
@@ -65,7 +63,7 @@ impl Operator {
         }));
         let mut commands = self.db.connections.commands("write reports");
         commands
-            .write_all("update", self.db.connections.reports(), statements)
+            .write_all("update", Collection::REPORTS, statements)
             .await
             .map(drop)
     }
@@ -76,11 +74,8 @@ impl Operator {
         range: Range<Timestamp>,
         limit: usize,
     ) -> Result<Vec<Report>> {
-        let latest = Query::on(
-            self.db.connections.reports(),
-            range_filter(kind as i32, range),
-        )
-        .top(limit.max(1), doc! { "at": -1 });
+        let latest = Query::on(Collection::REPORTS, range_filter(kind as i32, range))
+            .top(limit.max(1), doc! { "at": -1 });
         let found = self.admin_commands().fetch(vec![latest]).await?;
         let reports = found.iter().take(limit).filter_map(|report| {
             Some(Report {
@@ -98,7 +93,7 @@ impl Operator {
         kind: ReportKind,
         newer: usize,
     ) -> Result<Option<Timestamp>> {
-        let query = Query::on(self.db.connections.reports(), doc! { "kind": kind as i32 })
+        let query = Query::on(Collection::REPORTS, doc! { "kind": kind as i32 })
             .top(newer + 1, doc! { "at": -1 })
             .then(doc! { "$skip": long(newer) });
         let found = self.admin_commands().fetch(vec![query]).await?.pop();
@@ -118,7 +113,7 @@ impl Operator {
         let statement = doc! { "q": filter, "limit": 0 };
         let mut commands = self.db.connections.commands("delete reports");
         commands
-            .write_all("delete", self.db.connections.reports(), vec![statement])
+            .write_all("delete", Collection::REPORTS, vec![statement])
             .await
             .map(drop)
     }

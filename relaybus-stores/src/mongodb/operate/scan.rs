@@ -75,16 +75,8 @@ impl Operator {
 
     /// A mark for everything that commits from now on.
     pub(super) async fn next_cluster_time(&self) -> Result<String> {
-        let ping = self
-            .db
-            .connections
-            .command(doc! { "ping": 1 })
-            .into_future();
-        let pong: Document = self
-            .db
-            .connections
-            .call("reach MongoDB", TIMEOUT, ping)
-            .await?;
+        let ping = (self.db.connections).run("reach MongoDB", TIMEOUT, doc! { "ping": 1 });
+        let pong: Document = ping.await?;
         let last: bson::Timestamp = pong.get_timestamp("operationTime").map_err(malformed)?;
         Ok(format!(
             "{}.{}",
@@ -166,11 +158,7 @@ impl Operator {
             ObjectId::new(),
             self.transactions.begin_internal(None).await?,
         );
-        let mut commands = self
-            .db
-            .connections
-            .commands(SCANNING)
-            .inside(&mut transaction);
+        let mut commands = transaction.commands(SCANNING);
         commands.insert(&[rawdoc! { "_id": id }]).await?;
         commands.delete(vec![doc! { "_id": id }]).await?;
         transaction.commit().await?;

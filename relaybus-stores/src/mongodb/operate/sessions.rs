@@ -9,8 +9,9 @@ use relaybus::store::operate::Session;
 use relaybus::{Result, clock::Timestamp};
 
 use super::Operator;
+use crate::mongodb::connection::Collection;
 use crate::mongodb::connection::commands::{Commands, Query};
-use crate::mongodb::dispatch::lease::document::SessionDocument;
+use crate::mongodb::dispatch::lease::document::{SessionDocument, peers};
 use crate::mongodb::dispatch::lease::takeover::own_clock;
 use crate::mongodb::encoding::documents::{Row, number_at};
 
@@ -37,8 +38,7 @@ impl Operator {
     ) -> Result<Vec<Session>> {
         let fields =
             doc! { "x": 1, "ls": 1, "ck": 1, "hs": 1, "millis": { "$subtract": ["$$NOW", "$r"] } };
-        let all =
-            Query::on(self.db.connections.sessions(), doc! {}).then(doc! { "$project": fields });
+        let all = Query::on(Collection::SESSIONS, doc! {}).then(doc! { "$project": fields });
         let mut sessions = Vec::new();
         for document in self.admin_commands().fetch(vec![all]).await? {
             let SessionDocument {
@@ -62,43 +62,38 @@ impl Operator {
         }
         Ok(sessions)
     }
+}
 
-    /// Reads the sessions that own the bucket of any of these deliveries, and therefore may have claimed them.
-    pub(super) async fn holders_of(
-        &self,
-        commands: &mut Commands<'_>,
-        rows: &[Row],
-    ) -> Result<Holders> {
-        let mut holders = Holders::default();
-        if rows.iter().all(|row| row.bucket.is_none()) {
-            return Ok(holders);
-        }
-        for peer in self.sessions.peers(commands).await? {
-            if rows.iter().any(|row| peer.owns(row)) {
-                let listed = peer
-                    .listed()
-                    .map(|(id, claims)| (format!("{id:?}"), claims))
-                    .collect();
-                holders.0.push((peer, listed));
-            }
-        }
-        Ok(holders)
+/// Reads the sessions that own the bucket of any of these deliveries, and therefore may have claimed them.
+pub(super) async fn holders_of(commands: &mut Commands<'_>, rows: &[Row]) -> Result<Holders> {
+    let mut holders = Holders::default();
+    if rows.iter().all(|row| row.bucket.is_none()) {
+        return Ok(holders);
     }
+    for peer in peers(commands).await? {
+        if rows.iter().any(|row| peer.owns(row)) {
+            let listed = peer
+                .listed()
+                .map(|(id, claims)| (format!("{id:?}"), claims))
+                .collect();
+            holders.0.push((peer, listed));
+        }
+    }
+    Ok(holders)
+}
 
-    /// Returns all deliveries that sessions currently hold, optionally only those of one handler.
-    pub(super) async fn held(
-        &self,
-        commands: &mut Commands<'_>,
-        handler: Option<&HandlerId>,
-    ) -> Result<Vec<Row>> {
-        let mut held = Vec::new();
-        for peer in self.sessions.peers(commands).await? {
-            if handler.is_none_or(|handler| peer.handlers.contains(handler)) {
-                let in_flight = peer.in_flight(commands).await?;
-                held.extend(in_flight.into_iter().map(|one| one.row));
-            }
+/// Returns all deliveries that sessions currently hold, optionally only those of one handler.
+pub(super) async fn held(
+    commands: &mut Commands<'_>,
+    handler: Option<&HandlerId>,
+) -> Result<Vec<Row>> {
+    let mut held = Vec::new();
+    for peer in peers(commands).await? {
+        if handler.is_none_or(|handler| peer.handlers.contains(handler)) {
+            let in_flight = peer.in_flight(commands).await?;
+            held.extend(in_flight.into_iter().map(|one| one.row));
         }
-        held.retain(|row| handler.is_none() || row.handler.as_ref() == handler);
-        Ok(held)
     }
+    held.retain(|row| handler.is_none() || row.handler.as_ref() == handler);
+    Ok(held)
 }

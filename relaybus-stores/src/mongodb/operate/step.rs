@@ -12,15 +12,15 @@ use relaybus::Result;
 use relaybus::store::operate::{Change, Record, Step};
 use relaybus::store::{AfterCrash, StoreTransaction};
 
-use super::Operator;
-use super::changes::{is_dead, is_pending};
+use super::again::deliver_again;
+use super::changes::{deliver, discard, give_up, is_dead, is_pending, requeue, run_now};
+use super::hand_over::hand_over;
+use super::{Operator, retry_conflicts};
+use crate::mongodb::connection::Collection;
 use crate::mongodb::connection::commands::{Commands, Query};
-use crate::mongodb::connection::server::TIMEOUT;
 use crate::mongodb::dispatch::lease::takeover::Takeover;
 use crate::mongodb::encoding::documents::number_at;
-use crate::mongodb::error::{DUPLICATE, can_retry_transaction, code_in};
 use crate::mongodb::retention::purge::PurgeCursor;
-use crate::mongodb::transaction::Backoff;
 use crate::mongodb::wakeups::{RESCAN_ALL, wake_up_document};
 
 /// The result of the changes that one transaction of an admin action has made.
@@ -40,28 +40,16 @@ impl Operator {
             // would create its collection without the unique index that stops a step from being applied twice.
             self.schema.verify().await?;
         }
-        let mut backoff = Backoff::new(TIMEOUT);
-        loop {
-            match self.try_step(step).await {
-                Err(error)
-                    if (can_retry_transaction(&error) || code_in(&error) == Some(DUPLICATE))
-                        && backoff.wait_after(&error).await => {}
-                result => return result,
-            }
-        }
+        retry_conflicts(|| self.try_step(step)).await
     }
 
     async fn try_step(&self, step: &Step) -> Result<Record> {
         let plan: &str = &step.plan;
         let mut transaction = self.transactions.begin_internal(None).await?;
-        let mut commands = self
-            .db
-            .connections
-            .commands("apply an admin action")
-            .inside(&mut transaction);
+        let mut commands = transaction.commands("apply an admin action");
         let mut record = Record::default();
         if step.is_recorded() {
-            let own = Query::on(self.db.connections.actions(), doc! { "plan": plan });
+            let own = Query::on(Collection::ACTIONS, doc! { "plan": plan });
             record = record_in(&commands.fetch(vec![own]).await?.pop().unwrap_or_default());
         }
         let (mut done, is_next): (Done, bool) = (Done::default(), step.follows(&record));
@@ -72,7 +60,7 @@ impl Operator {
             if is_next {
                 step.add_to(&mut record, done.affected, done.has_more);
             }
-            self.write_record(&mut commands, plan, &mut record).await?;
+            write_record(&mut commands, plan, &mut record).await?;
         }
         if done.wakes {
             let id = ObjectId::new();
@@ -96,24 +84,24 @@ impl Operator {
         for &(ref change, now) in &step.changes {
             let mut wakes: bool = true;
             let affected: usize = match change {
-                Change::Requeue(letters) => self.requeue(commands, letters, now).await?,
+                Change::Requeue(letters) => requeue(commands, letters, now).await?,
                 Change::Discard(letters) => {
                     wakes = letters.iter().any(|letter| letter.is_parked);
-                    self.discard(commands, letters, is_dead).await?
+                    discard(commands, letters, is_dead).await?
                 }
-                Change::DiscardPending(all) => self.discard(commands, all, is_pending).await?,
-                Change::RunNow(delivery) => self.run_now(commands, delivery, now).await?,
+                Change::DiscardPending(all) => discard(commands, all, is_pending).await?,
+                Change::RunNow(delivery) => run_now(commands, delivery, now).await?,
                 Change::GiveUp(one, error, parks) => {
-                    self.give_up(commands, one, error, *parks, now).await?
+                    give_up(commands, one, error, *parks, now).await?
                 }
-                Change::Deliver(to, events) => self.deliver(commands, to, events, now).await?,
-                Change::DeliverAgain(to, ids) => self.deliver_again(commands, to, ids, now).await?,
-                Change::Pause(pause) => self.pause(commands, pause).await?,
+                Change::Deliver(to, events) => deliver(commands, to, events, now).await?,
+                Change::DeliverAgain(to, ids) => deliver_again(commands, to, ids, now).await?,
+                Change::Pause(pause) => super::pauses::pause(commands, pause).await?,
                 Change::Resume(target) | Change::EndPause(target) => {
                     self.resume(commands, target, change).await?
                 }
                 Change::HandOver { from, to, limit } => {
-                    let moved: Option<usize> = self.hand_over(commands, from, to, *limit).await?;
+                    let moved: Option<usize> = hand_over(commands, from, to, *limit).await?;
                     done.has_more |= moved != Some(0);
                     moved.unwrap_or(0)
                 }
@@ -144,55 +132,46 @@ impl Operator {
         Ok(done)
     }
 
-    /// Inserts or updates an audit log entry. A new entry gets its number here.
-    async fn write_record(
-        &self,
-        commands: &mut Commands<'_>,
-        plan: &str,
-        record: &mut Record,
-    ) -> Result<()> {
-        let mut document = doc! {
-            "plan": plan, "body": &record.body, "steps": i64::from(record.steps),
-            "count": record.count.cast_signed(), "finished": record.is_finished,
-        };
-        let command = if record.number == 0 {
-            let last = commands.fetch(vec![self.last_records(None, 1)]).await?;
-            record.number = last.first().map_or(0, |last| record_in(last).number) + 1;
-            document.insert("_id", record.number.cast_signed());
-            doc! { "insert": self.db.connections.actions(), "documents": [document] }
-        } else {
-            doc! { "update": self.db.connections.actions(), "updates": [{ "q": { "plan": plan }, "u": document }] }
-        };
-        commands.write(command).await.map(drop)
-    }
-
     pub(super) async fn read_records(
         &self,
         before: Option<u64>,
         limit: usize,
     ) -> Result<Vec<Record>> {
-        let query = self.last_records(before, limit.max(1));
+        let query = last_records(before, limit.max(1));
         let found = self.admin_commands().fetch(vec![query]).await?;
         Ok(found.iter().take(limit).map(|one| record_in(one)).collect())
     }
 
     pub(super) async fn read_unfinished_records(&self) -> Result<Vec<Record>> {
-        let query = Query::on(self.db.connections.actions(), doc! { "finished": false });
+        let query = Query::on(Collection::ACTIONS, doc! { "finished": false });
         let newest_first = query.then(doc! { "$sort": { "finished": 1, "_id": -1 } });
         let found = self.admin_commands().fetch(vec![newest_first]).await?;
         Ok(found.iter().map(|one| record_in(one)).collect())
     }
+}
 
-    fn last_records(&self, before: Option<u64>, limit: usize) -> Query<'_> {
-        let before = before
-            .and_then(|number| number.try_into().ok())
-            .unwrap_or(i64::MAX);
-        Query::on(
-            self.db.connections.actions(),
-            doc! { "_id": { "$lt": before } },
-        )
-        .top(limit, doc! { "_id": -1 })
+/// Inserts or updates an audit log entry. A new entry gets its number here.
+async fn write_record(commands: &mut Commands<'_>, plan: &str, record: &mut Record) -> Result<()> {
+    let mut document = doc! {
+        "plan": plan, "body": &record.body, "steps": i64::from(record.steps),
+        "count": record.count.cast_signed(), "finished": record.is_finished,
+    };
+    if record.number == 0 {
+        let last = commands.fetch(vec![last_records(None, 1)]).await?;
+        record.number = last.first().map_or(0, |last| record_in(last).number) + 1;
+        document.insert("_id", record.number.cast_signed());
+        return commands.insert_one(Collection::ACTIONS, document).await;
     }
+    let replace = vec![doc! { "q": { "plan": plan }, "u": document }];
+    let written = commands.write_all("update", Collection::ACTIONS, replace);
+    written.await.map(drop)
+}
+
+fn last_records(before: Option<u64>, limit: usize) -> Query {
+    let before = before
+        .and_then(|number| number.try_into().ok())
+        .unwrap_or(i64::MAX);
+    Query::on(Collection::ACTIONS, doc! { "_id": { "$lt": before } }).top(limit, doc! { "_id": -1 })
 }
 
 /// Reads an audit log entry. For an action that has no entry yet, `try_step` passes an empty document. The result then

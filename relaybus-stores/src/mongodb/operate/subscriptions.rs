@@ -5,21 +5,21 @@
 
 use futures_util::{FutureExt, TryStreamExt};
 use mongodb::bson::{Bson, Document, RawDocument, doc};
-use mongodb::options::{ReadConcern, ReadPreference, SelectionCriteria};
+use mongodb::options::ReadConcern;
 use relaybus::event::EventType;
 use relaybus::store::StoreTransaction;
 use relaybus::store::operate::{Answer, Page};
 use relaybus::store::subscriptions::{Decide, EventSummary, Scan, Subscription, SubscriptionStore};
 use relaybus::{Result, clock::Timestamp, registry::HandlerId};
 
-use super::Operator;
+use super::{Operator, retry_conflicts};
 use crate::background::sleep;
 use crate::mongodb::append::subscriptions_version::SubscriptionsVersion;
 use crate::mongodb::connection::commands::{Commands, Query};
 use crate::mongodb::connection::server::TIMEOUT;
+use crate::mongodb::connection::{Collection, PRIMARY};
 use crate::mongodb::encoding::documents::number_at;
-use crate::mongodb::error::{DUPLICATE, UNAUTHORIZED, can_retry_transaction, code_in, meta_error};
-use crate::mongodb::transaction::Backoff;
+use crate::mongodb::error::{UNAUTHORIZED, code_in, meta_error};
 
 const CHANGING: &str = "change the subscriptions";
 const RENEWING: &str = "renew the subscriptions of the worker's handlers";
@@ -38,16 +38,8 @@ impl SubscriptionStore for Operator {
 
     fn change_subscriptions<'a>(&'a self, decide: Decide<'a>) -> Answer<'a, ()> {
         Box::pin(async move {
-            let (commits, mut backoff) = (self.next_cluster_time().await?, Backoff::new(TIMEOUT));
-            loop {
-                match self.try_change(decide, &commits).await {
-                    Err(error)
-                        if (can_retry_transaction(&error)
-                            || code_in(&error) == Some(DUPLICATE))
-                            && backoff.wait_after(&error).await => {}
-                    result => return result,
-                }
-            }
+            let commits: String = self.next_cluster_time().await?;
+            retry_conflicts(|| self.try_change(decide, &commits)).await
         })
     }
 
@@ -119,21 +111,16 @@ impl SubscriptionStore for Operator {
 
 impl Operator {
     async fn read_subscriptions(&self, commands: &mut Commands<'_>) -> Result<Vec<Subscription>> {
-        let meta: &str = self.db.connections.meta();
-        let all = Query::on(meta, doc! { "_id": { "$type": "object" } });
+        let all = Query::on(Collection::META, doc! { "_id": { "$type": "object" } });
         match commands.fetch(vec![all]).await {
             Ok(found) => Ok(found.iter().filter_map(|one| subscription(one)).collect()),
-            Err(error) => Err(meta_error(meta, error)),
+            Err(error) => Err(meta_error(&self.db.connections, error)),
         }
     }
 
     async fn try_change(&self, decide: Decide<'_>, commits: &str) -> Result {
         let mut transaction = self.transactions.begin_internal(None).await?;
-        let mut commands = self
-            .db
-            .connections
-            .commands(CHANGING)
-            .inside(&mut transaction);
+        let mut commands = transaction.commands(CHANGING);
         let decision = decide(self.read_subscriptions(&mut commands).await?, commits);
         if !decision.changed.is_empty() {
             let mut statements = vec![SubscriptionsVersion::update(decision.concerns_publishers)];
@@ -142,7 +129,7 @@ impl Operator {
                 doc! { "q": filter(one), "u": { "$set": fields }, "upsert": true }
             }));
             commands
-                .write_all("update", self.db.connections.meta(), statements)
+                .write_all("update", Collection::META, statements)
                 .await?;
         }
         Ok(transaction.commit().await?)
@@ -160,7 +147,7 @@ impl Operator {
         Box::pin(async move {
             let mut commands = self.db.connections.commands(operation);
             commands
-                .write_all(command, self.db.connections.meta(), statements)
+                .write_all(command, Collection::META, statements)
                 .await
                 .map(drop)
         })
@@ -187,8 +174,7 @@ impl Operator {
         ];
         let admin = self.db.connections.database().client().database("admin");
         let listed = async {
-            let primary = SelectionCriteria::ReadPreference(ReadPreference::Primary);
-            let cursor = admin.aggregate(pipeline).selection_criteria(primary);
+            let cursor = admin.aggregate(pipeline).selection_criteria(PRIMARY);
             cursor
                 .read_concern(ReadConcern::local())
                 .await?

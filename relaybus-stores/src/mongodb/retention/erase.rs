@@ -20,7 +20,7 @@ use relaybus::store::{ERASED_HEADERS, ERASED_PAYLOAD, EraseRequest};
 
 use super::Retention;
 use super::purge::{separate_ids, unchanged};
-use crate::mongodb::connection::commands::rows;
+use crate::mongodb::connection::commands::{Query, rows};
 use crate::mongodb::encoding::documents::{Row, event_id};
 
 const ERASING: &str = "erase payloads";
@@ -63,11 +63,7 @@ impl Retention {
         let (at, position) = cursor.unwrap_or((i64::MIN, i64::MIN));
         let filter =
             doc! { "at": { "$gte": at }, "$nor": [{ "at": at, "n": { "$lte": position } }] };
-        let query = self
-            .db
-            .connections
-            .query(filter)
-            .top(PAGE, doc! { "at": 1, "n": 1 });
+        let query = Query::outbox(filter).top(PAGE, doc! { "at": 1, "n": 1 });
         let fields = doc! { "at": 1, "n": 1, "erased": { "$or": [{ "$eq": ["$hd", { "$literal": ERASED_HEADERS }] }, { "$eq": ["$hs", []] }] } };
         let projected = query.then(doc! { "$project": fields });
         let found = self

@@ -22,7 +22,7 @@ use relaybus::{Result, clock::Timestamp};
 
 use super::Retention;
 use super::removal::remove_unhandled;
-use crate::mongodb::connection::commands::{Commands, id_parts, rows};
+use crate::mongodb::connection::commands::{Commands, Query, id_parts, rows};
 use crate::mongodb::connection::lock;
 use crate::mongodb::connection::server::TIMEOUT;
 use crate::mongodb::encoding::documents::{Row, long, separate_id};
@@ -65,11 +65,7 @@ impl Retention {
 
     async fn purge_in_transaction(&self, request: &PurgeRequest) -> Result<Purged> {
         let mut transaction = self.transactions.begin_internal(None).await?;
-        let mut commands = self
-            .db
-            .connections
-            .commands("purge")
-            .inside(&mut transaction);
+        let mut commands = transaction.commands("purge");
         let (purged, _) = self.purge_by(&mut commands, request).await?;
         transaction.commit().await?;
         Ok(purged)
@@ -86,103 +82,89 @@ impl Retention {
         let limit = request.limit.clamp(1, self.db.options.purge_batch);
         let mut purged = Purged::default();
         if let Some(cutoff) = request.dead_before {
-            self.purge_dead(commands, cutoff, limit, &mut purged)
-                .await?;
+            purge_dead(commands, cutoff, limit, &mut purged).await?;
         }
         if let Some(cutoff) = request.completed_before.filter(|_| !purged.more) {
-            let events = self.old_events(commands, cursor, cutoff, limit).await?;
+            let events = old_events(commands, cursor, cutoff, limit).await?;
             cursor = events
                 .get(limit - 1)
                 .and_then(|row| Some((row.stored_at?.as_micros(), row.position)));
-            self.purge_events(commands, events, cutoff, &mut purged)
-                .await?;
+            purge_events(commands, events, cutoff, &mut purged).await?;
             purged.more = cursor.is_some();
         }
         Ok((purged, cursor))
     }
+}
 
-    async fn purge_dead(
-        &self,
-        commands: &mut Commands<'_>,
-        cutoff: Timestamp,
-        limit: usize,
-        purged: &mut Purged,
-    ) -> Result<()> {
-        let old = doc! { "$lt": cutoff.as_micros() };
-        let query = self
-            .db
-            .connections
-            .query(doc! { "x": old, "l": null })
-            .top(limit, doc! { "x": 1 });
-        let only_ids = query.then(doc! { "$project": { "_id": 1, "h": 1 } });
-        let dead = rows(commands.fetch(vec![only_ids]).await?)?;
-        purged.more = dead.len() == limit;
-        purged.dead = remove_unhandled(commands, dead).await? as u64;
-        Ok(())
-    }
+async fn purge_dead(
+    commands: &mut Commands<'_>,
+    cutoff: Timestamp,
+    limit: usize,
+    purged: &mut Purged,
+) -> Result<()> {
+    let old = doc! { "$lt": cutoff.as_micros() };
+    let query = Query::outbox(doc! { "x": old, "l": null }).top(limit, doc! { "x": 1 });
+    let only_ids = query.then(doc! { "$project": { "_id": 1, "h": 1 } });
+    let dead = rows(commands.fetch(vec![only_ids]).await?)?;
+    purged.more = dead.len() == limit;
+    purged.dead = remove_unhandled(commands, dead).await? as u64;
+    Ok(())
+}
 
-    async fn old_events(
-        &self,
-        commands: &mut Commands<'_>,
-        after: PurgeCursor,
-        cutoff: Timestamp,
-        limit: usize,
-    ) -> Result<Vec<Row>> {
-        let (at, position) = after.unwrap_or((i64::MIN, i64::MIN));
-        let old = cutoff.before(COMPLETION_SLACK).as_micros();
-        let filter = doc! { "at": { "$gte": at, "$lt": old }, "$nor": [{ "at": at, "n": { "$lte": position } }] };
-        let query = self
-            .db
-            .connections
-            .query(filter)
-            .top(limit, doc! { "at": 1, "n": 1 });
-        let fields =
-            doc! { "at": 1, "n": 1, "hs": 1, "g": 1, "h": 1, "l": 1, "x": 1, "z": 1, "da": 1 };
-        let projected = query.then(doc! { "$project": fields });
-        rows(commands.fetch(vec![projected]).await?)
-    }
+async fn old_events(
+    commands: &mut Commands<'_>,
+    after: PurgeCursor,
+    cutoff: Timestamp,
+    limit: usize,
+) -> Result<Vec<Row>> {
+    let (at, position) = after.unwrap_or((i64::MIN, i64::MIN));
+    let old = cutoff.before(COMPLETION_SLACK).as_micros();
+    let filter = doc! { "at": { "$gte": at, "$lt": old }, "$nor": [{ "at": at, "n": { "$lte": position } }] };
+    let query = Query::outbox(filter).top(limit, doc! { "at": 1, "n": 1 });
+    let fields = doc! { "at": 1, "n": 1, "hs": 1, "g": 1, "h": 1, "l": 1, "x": 1, "z": 1, "da": 1 };
+    let projected = query.then(doc! { "$project": fields });
+    rows(commands.fetch(vec![projected]).await?)
+}
 
-    async fn purge_events(
-        &self,
-        commands: &mut Commands<'_>,
-        mut events: Vec<Row>,
-        cutoff: Timestamp,
-        purged: &mut Purged,
-    ) -> Result<()> {
-        let stays = |row: &Row| row.is_unfinished() || row.completed_at >= Some(cutoff);
-        // A delivery that joins its key gets a new position, so its slack begins when it is due.
-        let is_recent = |event: &Row| {
-            event.delayed_until >= Some(cutoff.before(COMPLETION_SLACK))
-                && event.handlers.len() > usize::from(event.completed_at.is_some())
-        };
-        events.retain(|event| !stays(event) && !is_recent(event));
-        let ids = events.iter().flat_map(separate_ids).collect();
-        let mut separate = commands.row_states(ids).await?;
-        let kept: HashSet<_> = separate
-            .iter()
-            .filter(|row| stays(row))
-            .map(|row| row.event_id.clone())
-            .collect();
-        events.retain(|row| !kept.contains(&row.event_id));
-        separate.retain(|row| !kept.contains(&row.event_id));
-        purged.records = events
-            .iter()
-            .chain(&separate)
-            .filter(|row| row.handler.is_some())
-            .count() as u64;
-        let mut deletes = Vec::new();
-        for ids in id_parts(separate.iter().map(|row| row.id.clone()).collect()) {
-            deletes.push(doc! { "_id": { "$in": ids }, "z": { "$lt": cutoff.as_micros() } });
-        }
-        let old = doc! { "$lt": cutoff.before(COMPLETION_SLACK).as_micros() };
-        for mut filter in unchanged(events) {
-            filter.insert("at", &old);
-            deletes.push(filter);
-        }
-        let deleted = commands.delete(deletes).await?;
-        purged.events = deleted.saturating_sub(separate.len()) as u64;
-        Ok(())
+async fn purge_events(
+    commands: &mut Commands<'_>,
+    mut events: Vec<Row>,
+    cutoff: Timestamp,
+    purged: &mut Purged,
+) -> Result<()> {
+    let stays = |row: &Row| row.is_unfinished() || row.completed_at >= Some(cutoff);
+    // A delivery that joins its key gets a new position, so its slack begins when it is due.
+    let is_recent = |event: &Row| {
+        event.delayed_until >= Some(cutoff.before(COMPLETION_SLACK))
+            && event.handlers.len() > usize::from(event.completed_at.is_some())
+    };
+    events.retain(|event| !stays(event) && !is_recent(event));
+    let ids = events.iter().flat_map(separate_ids).collect();
+    let mut separate = commands.row_states(ids).await?;
+    let kept: HashSet<_> = separate
+        .iter()
+        .filter(|row| stays(row))
+        .map(|row| row.event_id.clone())
+        .collect();
+    events.retain(|row| !kept.contains(&row.event_id));
+    separate.retain(|row| !kept.contains(&row.event_id));
+    purged.records = events
+        .iter()
+        .chain(&separate)
+        .filter(|row| row.handler.is_some())
+        .count() as u64;
+    let mut deletes = Vec::new();
+    for ids in id_parts(separate.iter().map(|row| row.id.clone()).collect()) {
+        deletes.push(doc! { "_id": { "$in": ids }, "z": { "$lt": cutoff.as_micros() } });
     }
+    let old = doc! { "$lt": cutoff.before(COMPLETION_SLACK).as_micros() };
+    for mut filter in unchanged(events) {
+        filter.insert("at", &old);
+        deletes.push(filter);
+    }
+    let deleted = commands.delete(deletes).await?;
+    purged.events = deleted.saturating_sub(separate.len()) as u64;
+    Ok(())
 }
 
 /// Returns filters that match these events, unless one has gained a handler or had a hand-over since it was read.

@@ -16,6 +16,7 @@ use relaybus::{Error, Result};
 
 use super::Schema;
 use crate::background::warn_while_slow;
+use crate::mongodb::connection::Collection;
 use crate::mongodb::connection::server::TIMEOUT;
 use crate::mongodb::error::{NO_COLLECTION, UNAUTHORIZED, code_in, malformed};
 use crate::optional_steps::Goal;
@@ -61,7 +62,7 @@ impl Schema {
                 let optional = wanted.extract_if(.., |index| is_optional(index));
                 let missing = Vec::from_iter(optional.filter(|index| is_missing(index, &found)));
                 names.extend(missing.iter().map(|index| name_of(index).to_owned()));
-                deferred.push((collection.to_owned(), missing));
+                deferred.push((collection, missing));
             }
             self.create_indexes(collection, wanted).await?;
         }
@@ -76,7 +77,7 @@ impl Schema {
         let schema = Arc::clone(self);
         let rest = async move {
             for (collection, indexes) in deferred {
-                schema.create_indexes(&collection, indexes).await?;
+                schema.create_indexes(collection, indexes).await?;
             }
             Ok(())
         };
@@ -88,14 +89,15 @@ impl Schema {
 
     /// Builds the indexes, which also creates the collection if it is missing. If transactions created it implicitly
     /// instead, concurrent ones would conflict.
-    async fn create_indexes(&self, collection: &str, indexes: Vec<Document>) -> Result<()> {
+    async fn create_indexes(&self, collection: Collection, indexes: Vec<Document>) -> Result<()> {
         if indexes.is_empty() {
             return Ok(());
         }
+        let collection: String = self.db.connections.name_of(collection);
         let names = Vec::from_iter(indexes.iter().map(name_of)).join(", ");
         // By default, an index build waits for every voting member, so it would hang while one member is down.
         let create =
-            doc! { "createIndexes": collection, "indexes": indexes, "commitQuorum": "majority" };
+            doc! { "createIndexes": &collection, "indexes": indexes, "commitQuorum": "majority" };
         let mut commands = self
             .db
             .connections
@@ -115,9 +117,9 @@ impl Schema {
 
     async fn check_collections_without_indexes(&self) -> Result<()> {
         if self.db.options.scheduling {
-            self.indexes(self.db.connections.rate_limits()).await?;
+            self.indexes(Collection::RATE_LIMITS).await?;
         }
-        match self.indexes(self.db.connections.meta()).await {
+        match self.indexes(Collection::META).await {
             // A user that only publishes needs no more than `find` on it.
             Err(error) if code_in(&error) == Some(UNAUTHORIZED) => Ok(()),
             listed => listed.map(drop),
@@ -131,6 +133,7 @@ impl Schema {
         for (collection, wanted) in self.layout() {
             let found = self.indexes(collection).await?;
             let missing = wanted.iter().filter(|index| is_missing(index, &found));
+            let collection: String = self.db.connections.name_of(collection);
             names.extend(missing.map(|index| format!("{collection}.{}", name_of(index))));
         }
         Ok(names)
@@ -148,13 +151,14 @@ impl Schema {
                 Some(index) => format!("lacks its index `{}`", name_of(index)),
                 None => continue,
             };
-            let flag: &str = if collection == self.db.connections.timers() {
+            let flag: &str = if collection == Collection::TIMERS {
                 " --timers"
             } else {
                 ""
             };
             return Err(Error::configuration(format!(
-                "the collection `{collection}` {problem}: call `setup`, or run `relaybus setup{flag}`"
+                "the collection `{}` {problem}: call `setup`, or run `relaybus setup{flag}`",
+                self.db.connections.name_of(collection)
             )));
         }
         Ok(())
@@ -162,10 +166,10 @@ impl Schema {
 
     /// Lists a collection's indexes. Fails if the collection has a default collation, under which different keys or ids
     /// could compare as equal. The built-in index `_id_` inherits that collation, and so reveals it.
-    pub(crate) async fn indexes(&self, collection: &str) -> Result<Vec<Bson>> {
-        let connections = &self.db.connections;
-        let list = connections.command(doc! { "listIndexes": collection });
-        let listed = connections.call("list the indexes", TIMEOUT, list.into_future());
+    pub(crate) async fn indexes(&self, collection: Collection) -> Result<Vec<Bson>> {
+        let collection: String = self.db.connections.name_of(collection);
+        let list = doc! { "listIndexes": &collection };
+        let listed = self.db.connections.run("list the indexes", TIMEOUT, list);
         let result = match listed.await {
             Err(error) if code_in(&error) == Some(NO_COLLECTION) => return Ok(Vec::new()),
             result => result?,
@@ -187,7 +191,7 @@ impl Schema {
         Ok(indexes)
     }
 
-    fn layout(&self) -> Vec<(&str, Vec<Document>)> {
+    fn layout(&self) -> Vec<(Collection, Vec<Document>)> {
         let failing = doc! {
             "name": "failing", "key": { "h": 1, "d": 1, "n": 1 },
             "partialFilterExpression": { "a": { "$gt": 0 }, "d": { "$exists": true } },
@@ -216,31 +220,28 @@ impl Schema {
         let idle =
             doc! { "name": "idle", "key": { "x": 1 }, "expireAfterSeconds": IDLE_KEY_SECONDS };
         let mut layout = vec![
-            (self.db.connections.outbox().name(), outbox),
+            (Collection::OUTBOX, outbox),
+            (Collection::SESSIONS, vec![unique("own", &["own"])]),
+            (Collection::KEYS, vec![idle]),
             (
-                self.db.connections.sessions(),
-                vec![unique("own", &["own"])],
-            ),
-            (self.db.connections.keys(), vec![idle]),
-            (
-                self.db.connections.pauses(),
+                Collection::PAUSES,
                 vec![unique("target", &["h", "tenant", "k"])],
             ),
             (
-                self.db.connections.actions(),
+                Collection::ACTIONS,
                 vec![
                     unique("plan", &["plan"]),
                     doc! { "name": "unfinished", "key": { "finished": 1, "_id": -1 }, "partialFilterExpression": { "finished": false } },
                 ],
             ),
             (
-                self.db.connections.reports(),
+                Collection::REPORTS,
                 vec![unique("report", &["kind", "at", "name"])],
             ),
         ];
         if self.db.options.timers {
             let due = doc! { "name": "due", "key": { "d": 1, "_id": 1 } };
-            layout.push((self.db.connections.timers(), vec![due]));
+            layout.push((Collection::TIMERS, vec![due]));
         }
         layout
     }

@@ -19,22 +19,18 @@ use relaybus::__private::Escaped;
 use relaybus::{Error, Result};
 
 use super::Schema;
-use crate::mongodb::connection::PRIMARY;
 use crate::mongodb::connection::server::TIMEOUT;
+use crate::mongodb::connection::{Collection, PRIMARY};
 
 impl Schema {
     pub(crate) async fn check_shard_keys(&self) -> Result<()> {
-        let (outbox, keys) = (
-            self.db.connections.outbox().name(),
-            self.db.connections.keys(),
-        );
-        let timers = self
-            .db
-            .options
-            .timers
-            .then_some(self.db.connections.timers());
-        for collection in [outbox, keys].into_iter().chain(timers) {
-            let Some(key) = self.shard_key(collection).await else {
+        let timers = self.db.options.timers.then_some(Collection::TIMERS);
+        for collection in [Collection::OUTBOX, Collection::KEYS]
+            .into_iter()
+            .chain(timers)
+        {
+            let collection: String = self.db.connections.name_of(collection);
+            let Some(key) = self.shard_key(&collection).await else {
                 continue;
             };
             if !key.keys().eq(["_id"]) {

@@ -11,7 +11,7 @@ use mongodb::ClientSession;
 use mongodb::bson::{Document, doc};
 use relaybus::Result;
 
-use crate::mongodb::connection::{Connections, lock};
+use crate::mongodb::connection::{Collection, Connections, lock};
 
 /// The maximum number of `ClientSession` ids that a worker records, so that a takeover can abort its handlers' open
 /// transactions. Beyond this number, the oldest ids are dropped. Handlers reuse their `ClientSession`s, so the list
@@ -59,7 +59,7 @@ impl Registry {
             let statement = doc! { "q": { "_id": { "$in": owners } }, "u": push, "multi": true };
             connections
                 .commands("register a driver session")
-                .write_all("update", connections.sessions(), vec![statement])
+                .write_all("update", Collection::SESSIONS, vec![statement])
                 .await?;
         }
         Ok(())

@@ -38,8 +38,9 @@ use self::handler_sessions::HandlerSessions;
 use self::key_locks::{KeyLockGuard, KeyLocks};
 use self::own_sessions::OwnSessions;
 use self::transaction_number::{is_starting, transaction_number};
+use super::connection::commands::Commands;
 use super::connection::server::TIMEOUT;
-use super::connection::{lock, random_byte};
+use super::connection::{Collection, lock, random_byte};
 use super::db::Db;
 use crate::background::{detach, elapsed_since, instant, run_to_completion, sleep, timeout};
 use crate::mongodb::error::{
@@ -461,13 +462,15 @@ impl EndingTransaction {
     async fn supersede(mut self) {
         if self.state.start(&mut self.session).await.is_ok() {
             let connections = &self.all.db.connections;
-            let nothing = connections.command(match connections.is_sharded() {
-                // This query matches nothing. It only starts a new transaction on the server, which then aborts or
-                // rejects the previous transaction of this `ClientSession`. That must happen on every shard, so the
-                // filter does not use the shard key.
-                true => doc! { "find": connections.outbox().name(), "filter": { "at": i64::MIN } },
-                false => doc! { "find": connections.keys(), "filter": { "_id": 0 } },
-            });
+            // This query matches nothing. It only starts a new transaction on the server, which then aborts or rejects
+            // the previous transaction of this `ClientSession`. That must happen on every shard, so the filter does not
+            // use the shard key.
+            let (collection, filter) = match connections.is_sharded() {
+                true => (Collection::OUTBOX, doc! { "at": i64::MIN }),
+                false => (Collection::KEYS, doc! { "_id": 0 }),
+            };
+            let find = doc! { "find": connections.name_of(collection), "filter": filter };
+            let nothing = connections.command(find);
             // Ignore the result. If this command does not reach the server, the previous transaction of this
             // `ClientSession` may stay open until the server aborts it after `transactionLifetimeLimitSeconds`.
             drop(timeout(TIMEOUT, nothing.session(&mut *self.session).into_future()).await);
@@ -498,6 +501,14 @@ impl MongoTransaction {
             state: Arc::clone(&self.state),
             all: Arc::clone(&self.all),
         })
+    }
+
+    /// Returns a sender of commands that run in this transaction. `operation` is as for `Connections::commands`.
+    pub(crate) fn commands(&mut self, operation: &'static str) -> Commands<'_> {
+        let Some(session) = self.session.as_deref_mut() else {
+            unreachable!("its end consumes it")
+        };
+        self.all.db.connections.commands(operation).inside(session)
     }
 }
 

@@ -26,14 +26,6 @@ pub(super) const JUMP_TOLERANCE: Duration = Duration::from_millis(500);
 const MAX_CORRECTED: usize = 2_000;
 
 impl Sessions {
-    pub(super) fn newest_future_event(&self, now: Timestamp) -> Query<'_> {
-        self.db
-            .connections
-            .query(doc! { "at": { "$gt": now.after(JUMP_TOLERANCE).as_micros() } })
-            .top(1, doc! { "at": -1 })
-            .then(doc! { "$project": { "_id": 0, "is": "ahead", "at": 1 } })
-    }
-
     /// Resets due times that are in the future because the clock jumped backwards, and returns whether it changed any.
     /// `ahead` is the storage time of the newest event, if that is in the future.
     pub(super) async fn handle_clock_jump(
@@ -49,7 +41,7 @@ impl Sessions {
         let mut commands = self.commands(session, "adjust due times after a clock jump");
         let mut changes = Vec::new();
         for due in ["u", "d"] {
-            let queries = self.waiting(session, due, latest, now);
+            let queries = waiting(session, due, latest, now);
             let found = rows(commands.fetch(queries).await?)?;
             changes.extend(found.into_iter().map(|row| {
                 (
@@ -64,34 +56,30 @@ impl Sessions {
         }
         Ok(corrected > 0)
     }
+}
 
-    fn waiting(
-        &self,
-        session: &MongoSession,
-        due: &str,
-        latest: Timestamp,
-        now: Timestamp,
-    ) -> Vec<Query<'_>> {
-        let waits = if session.clock.last > now.after(JUMP_TOLERANCE) {
-            let was_due =
-                doc! { "$expr": { "$lte": [format!("${due}"), session.clock.last.as_micros()] } };
-            doc! { due: { "$gt": now.as_micros(), "$ne": PARKED }, "$or": [{ "y": null }, { "c": { "$gt": 0 } }, was_due] }
-        } else {
-            doc! { due: { "$gt": now.as_micros(), "$lte": latest.as_micros() }, "y": null }
-        };
-        let mut queries = Vec::new();
-        for (id, handler) in &session.handlers {
-            // Skip claimed deliveries: writing one would conflict with its handler's transaction.
-            let held: Vec<Bson> = handler.held.leases().map(id_of).collect();
-            let mut filter = doc! { "h": id.as_str(), "l": { "$in": handler.active_buckets() }, "_id": { "$nin": held } };
-            filter.extend(waits.clone());
-            let earliest = self
-                .db
-                .connections
-                .query(filter)
-                .top(MAX_CORRECTED, doc! { due: 1 });
-            queries.push(earliest.then(doc! { "$project": { due: 1 } }));
-        }
-        queries
+pub(super) fn newest_future_event(now: Timestamp) -> Query {
+    Query::outbox(doc! { "at": { "$gt": now.after(JUMP_TOLERANCE).as_micros() } })
+        .top(1, doc! { "at": -1 })
+        .then(doc! { "$project": { "_id": 0, "is": "ahead", "at": 1 } })
+}
+
+fn waiting(session: &MongoSession, due: &str, latest: Timestamp, now: Timestamp) -> Vec<Query> {
+    let waits = if session.clock.last > now.after(JUMP_TOLERANCE) {
+        let was_due =
+            doc! { "$expr": { "$lte": [format!("${due}"), session.clock.last.as_micros()] } };
+        doc! { due: { "$gt": now.as_micros(), "$ne": PARKED }, "$or": [{ "y": null }, { "c": { "$gt": 0 } }, was_due] }
+    } else {
+        doc! { due: { "$gt": now.as_micros(), "$lte": latest.as_micros() }, "y": null }
+    };
+    let mut queries = Vec::new();
+    for (id, handler) in &session.handlers {
+        // Skip claimed deliveries: writing one would conflict with its handler's transaction.
+        let held: Vec<Bson> = handler.held.leases().map(id_of).collect();
+        let mut filter = doc! { "h": id.as_str(), "l": { "$in": handler.active_buckets() }, "_id": { "$nin": held } };
+        filter.extend(waits.clone());
+        let earliest = Query::outbox(filter).top(MAX_CORRECTED, doc! { due: 1 });
+        queries.push(earliest.then(doc! { "$project": { due: 1 } }));
     }
+    queries
 }

@@ -26,6 +26,7 @@ use relaybus::store::{Settled, Turn, TurnRequest};
 use relaybus::{Error, Result};
 
 use super::Sessions;
+use super::lease::document::all_sessions;
 use super::lease::session::{AlsoUntrack, HeldRun, MongoSession, SessionHandler};
 use super::scan::state::Scanner;
 use crate::background::{elapsed_since, instant};
@@ -180,7 +181,7 @@ impl Sessions {
         limits: &ClaimLimits<'_>,
         turn: &mut Turn,
     ) -> Result<Scanned> {
-        let sweep_queries = vec![self.all_sessions(), self.newest_future_event(request.now)];
+        let sweep_queries = vec![all_sessions(), clock::newest_future_event(request.now)];
         let mut scanned = self.scan(session, limits, sweep_queries).await?;
         let others = &mut scanned.sessions;
         let own = others

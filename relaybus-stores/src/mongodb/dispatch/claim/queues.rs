@@ -15,60 +15,6 @@ use crate::mongodb::dispatch::lease::session::MongoSession;
 use crate::mongodb::encoding::documents::{id_of, long, number_at};
 
 impl Sessions {
-    /// Builds one query for each queue that the claim reads. Builds none if the handler is paused or the session claims
-    /// from none of its buckets.
-    pub(super) fn queue_reads(
-        &self,
-        session: &MongoSession,
-        claim: &QueueClaim,
-        now: i64,
-    ) -> Vec<Query<'_>> {
-        let handler = session.handlers.get(&claim.handler).filter(|handler| {
-            !handler.buckets.active().is_empty() && !session.paused.set.blocks(&claim.handler, None)
-        });
-        let Some(handler) = handler else {
-            return Vec::new();
-        };
-        let held: Vec<Bson> = handler.held.unkeyed.values().map(id_of).collect();
-        let reads = claim
-            .reads
-            .iter()
-            .filter(|read| read.limit > 0)
-            .map(|read| {
-                let queue = (read.queue != QueueId::default()).then(|| read.queue.as_str());
-                let from = read
-                    .after
-                    .map_or(i64::MIN, |(due_at, _)| due_at.as_micros());
-                let mut filter = doc! {
-                    "h": claim.handler.as_str(), "q": queue, "u": { "$gte": from, "$lte": now },
-                    "l": { "$in": handler.active_buckets() }, "n": { "$gte": i64::MIN },
-                };
-                if !held.is_empty() {
-                    filter.insert("_id", doc! { "$nin": &held });
-                }
-                if !claim.skipped_tenants.is_empty() {
-                    filter.insert("tn", doc! { "$nin": &claim.skipped_tenants });
-                }
-                self.db
-                    .connections
-                    .query(filter)
-                    .top(read.limit, doc! { "h": 1, "q": 1, "u": 1, "l": 1, "n": 1 })
-            });
-        reads.collect()
-    }
-
-    /// Builds the query for a handler's oldest due deliveries without a key, from which the dispatcher learns which
-    /// queues have work. The dispatcher can request several such searches, which share one command, so each result is
-    /// tagged with `index`, the number of its search.
-    pub(super) fn oldest_queued(&self, search: &QueueSearch, index: usize, now: i64) -> Query<'_> {
-        let fields = doc! { "_id": 0, "is": "queued", "search": { "$literal": long(index) }, "q": 1, "u": 1 };
-        self.db
-            .connections
-            .query(doc! { "h": search.handler.as_str(), "u": { "$lte": now } })
-            .top(SEARCH_STEP, doc! { "u": 1 })
-            .then(doc! { "$project": fields })
-    }
-
     /// Returns the first delivery of each queue whose name sorts after `after`. The server skips from queue to queue in
     /// the index, instead of reading every entry.
     pub(super) async fn first_of_queues(
@@ -81,10 +27,7 @@ impl Sessions {
         let of = |queue: Bson| {
             let any = doc! { "$gte": i64::MIN };
             let filter = doc! { "h": search.handler.as_str(), "q": queue, "u": &any, "n": any };
-            self.db
-                .connections
-                .query(filter)
-                .then(doc! { "$sort": { "h": 1, "q": 1, "u": 1 } })
+            Query::outbox(filter).then(doc! { "$sort": { "h": 1, "q": 1, "u": 1 } })
         };
         let named = of(doc! { "$gt": after.as_str() }.into())
             .then(doc! { "$group": { "_id": "$q", "u": { "$first": "$u" } } })
@@ -103,6 +46,51 @@ impl Sessions {
         entries.truncate(SEARCH_STEP);
         Ok(entries)
     }
+}
+
+/// Builds one query for each queue that the claim reads. Builds none if the handler is paused or the session claims
+/// from none of its buckets.
+pub(super) fn queue_reads(session: &MongoSession, claim: &QueueClaim, now: i64) -> Vec<Query> {
+    let handler = session.handlers.get(&claim.handler).filter(|handler| {
+        !handler.buckets.active().is_empty() && !session.paused.set.blocks(&claim.handler, None)
+    });
+    let Some(handler) = handler else {
+        return Vec::new();
+    };
+    let held: Vec<Bson> = handler.held.unkeyed.values().map(id_of).collect();
+    let reads = claim
+        .reads
+        .iter()
+        .filter(|read| read.limit > 0)
+        .map(|read| {
+            let queue = (read.queue != QueueId::default()).then(|| read.queue.as_str());
+            let from = read
+                .after
+                .map_or(i64::MIN, |(due_at, _)| due_at.as_micros());
+            let mut filter = doc! {
+                "h": claim.handler.as_str(), "q": queue, "u": { "$gte": from, "$lte": now },
+                "l": { "$in": handler.active_buckets() }, "n": { "$gte": i64::MIN },
+            };
+            if !held.is_empty() {
+                filter.insert("_id", doc! { "$nin": &held });
+            }
+            if !claim.skipped_tenants.is_empty() {
+                filter.insert("tn", doc! { "$nin": &claim.skipped_tenants });
+            }
+            Query::outbox(filter).top(read.limit, doc! { "h": 1, "q": 1, "u": 1, "l": 1, "n": 1 })
+        });
+    reads.collect()
+}
+
+/// Builds the query for a handler's oldest due deliveries without a key, from which the dispatcher learns which
+/// queues have work. The dispatcher can request several such searches, which share one command, so each result is
+/// tagged with `index`, the number of its search.
+pub(super) fn oldest_queued(search: &QueueSearch, index: usize, now: i64) -> Query {
+    let fields =
+        doc! { "_id": 0, "is": "queued", "search": { "$literal": long(index) }, "q": 1, "u": 1 };
+    Query::outbox(doc! { "h": search.handler.as_str(), "u": { "$lte": now } })
+        .top(SEARCH_STEP, doc! { "u": 1 })
+        .then(doc! { "$project": fields })
 }
 
 pub(super) fn entry_in(document: &RawDocument) -> Option<QueueEntry> {

@@ -46,10 +46,7 @@ impl Sessions {
         before: i64,
     ) -> Result<Vec<CandidateRun>> {
         let run_queries = run_queries(next_keys(session, limits.clone(), before), limits);
-        let queries = run_queries
-            .iter()
-            .map(|query| self.runs_of(query))
-            .collect();
+        let queries = run_queries.iter().map(runs_of).collect();
         let commands = self.commands(session, "claim deliveries");
         let result = commands.in_one_snapshot().fetch(queries).await?;
         let mut read = HashMap::<(HandlerId, OrderingKey), Vec<Row>>::new();
@@ -93,15 +90,12 @@ impl Sessions {
         }
         Ok(found)
     }
+}
 
-    fn runs_of(&self, query: &RunQuery<'_>) -> Query<'_> {
-        let keys: Vec<&str> = query.keys.iter().map(|one| one.key.as_str()).collect();
-        let filter = doc! { "h": query.handler.as_str(), "k": { "$in": keys }, "l": { "$gte": 0 } };
-        self.db
-            .connections
-            .query(filter)
-            .top(query.limit, doc! { "k": 1, "n": 1 })
-    }
+fn runs_of(query: &RunQuery<'_>) -> Query {
+    let keys: Vec<&str> = query.keys.iter().map(|one| one.key.as_str()).collect();
+    let filter = doc! { "h": query.handler.as_str(), "k": { "$in": keys }, "l": { "$gte": 0 } };
+    Query::outbox(filter).top(query.limit, doc! { "k": 1, "n": 1 })
 }
 
 /// Returns how many of a key's deliveries form the run. A run ends before a delivery that is not due or has been

@@ -17,15 +17,16 @@ use relaybus::store::{PauseSet, RateLimit};
 use relaybus::{Result, clock::Timestamp};
 
 use super::limits::ClaimLimits;
-use super::queues::entry_in;
+use super::queues::{entry_in, oldest_queued, queue_reads};
 use crate::background::instant;
+use crate::mongodb::connection::Collection;
 use crate::mongodb::connection::commands::Query;
 use crate::mongodb::dispatch::Sessions;
 use crate::mongodb::dispatch::lease::document::SessionDocument;
 use crate::mongodb::dispatch::lease::paused::target_in;
 use crate::mongodb::dispatch::lease::session::{MongoSession, SessionHandler};
 use crate::mongodb::dispatch::scan::state::{Candidate, Scanner};
-use crate::mongodb::dispatch::settle::rate_limits::rate_limit_in;
+use crate::mongodb::dispatch::settle::rate_limits::{all_rate_limits, rate_limit_in};
 use crate::mongodb::encoding::documents::{Row, field, id_of, long, number_at};
 use crate::mongodb::error::malformed;
 
@@ -66,18 +67,18 @@ impl Sessions {
         &self,
         session: &mut MongoSession,
         limits: &ClaimLimits<'_>,
-        mut queries: Vec<Query<'_>>,
+        mut queries: Vec<Query>,
     ) -> Result<Scanned> {
         let reads_pauses = !std::mem::replace(&mut session.paused.is_current, true);
         if reads_pauses {
             let fields = doc! { "is": "pause", "h": 1, "k": 1 };
             queries.push(Query {
-                collection: self.db.connections.pauses(),
+                collection: Collection::PAUSES,
                 stages: vec![doc! { "$project": fields }],
             });
         }
         let reads_limits = reads_pauses && self.db.options.scheduling;
-        queries.extend(reads_limits.then(|| self.all_rate_limits()));
+        queries.extend(reads_limits.then(all_rate_limits));
         let mut scanned = self.scan_once(session, limits, queries).await?;
         if reads_limits {
             session.paused.rate_limits = Some(std::mem::take(&mut scanned.rate_limits));
@@ -99,11 +100,11 @@ impl Sessions {
         &self,
         session: &mut MongoSession,
         limits: &ClaimLimits<'_>,
-        mut queries: Vec<Query<'_>>,
+        mut queries: Vec<Query>,
     ) -> Result<Scanned> {
         let (groups, keyed) = match limits.queues {
             Some(claim) => {
-                queries.extend(self.queue_reads(session, claim, limits.now));
+                queries.extend(queue_reads(session, claim, limits.now));
                 (Vec::new(), Vec::new())
             }
             None => groups(session, limits),
@@ -113,9 +114,9 @@ impl Sessions {
             .iter()
             .enumerate()
             .filter(|(_, search)| search.after.is_none());
-        queries.extend(oldest.map(|(index, search)| self.oldest_queued(search, index, limits.now)));
+        queries.extend(oldest.map(|(index, search)| oldest_queued(search, index, limits.now)));
         for group in &groups {
-            queries.push(self.unkeyed(session, group, limits.now));
+            queries.push(unkeyed(session, group, limits.now));
         }
         // A shared window starts at its handlers' earliest mark, so those that skip deliveries need their own.
         let skips = |id: &&HandlerId| {
@@ -128,7 +129,7 @@ impl Sessions {
             keyed.iter().copied().partition(skips);
         let windows = [&skipping, &others].map(|ids| ids.chunks(MAX_HANDLERS_PER_QUERY));
         for ids in windows.clone().into_iter().flatten() {
-            queries.push(self.keyed_query(session, ids, limits.now));
+            queries.push(keyed_query(session, ids, limits.now));
         }
         let mut commands = self.commands(session, "claim deliveries");
         let (mut scanned, mut keys, sent) = (Scanned::default(), Vec::new(), instant());
@@ -217,64 +218,18 @@ impl Sessions {
         Ok(())
     }
 
-    fn unkeyed(&self, session: &MongoSession, (ids, limit): &Handlers<'_>, now: i64) -> Query<'_> {
-        let handlers = || ids.iter().filter_map(|id| session.handlers.get(*id));
-        let from = handlers()
-            .map(|handler| handler.scanner.unkeyed_low_water_mark)
-            .min();
-        let held: Vec<Bson> = handlers()
-            .flat_map(|handler| handler.held.unkeyed.values())
-            .map(id_of)
-            .collect();
-        let mut filter = doc! {
-            "h": any_of(ids), "u": { "$gte": from, "$lte": now },
-            "l": { "$in": handlers().next().map(SessionHandler::active_buckets) },
-        };
-        if !held.is_empty() {
-            filter.insert("_id", doc! { "$nin": held });
-        }
-        // Delayed events of one key can be due at the same time. Shards keep their order only if the sort has it.
-        self.db
-            .connections
-            .query(filter)
-            .top(*limit, doc! { "u": 1, "l": 1, "n": 1 })
-    }
-
-    /// Builds the query that reads the oldest due deliveries with a key, at most `WINDOW` of them, and groups them by
-    /// key. The query does not filter out other sessions' buckets or blocked keys; `offer` does that afterwards. With
-    /// such a filter, the server could examine any number of index entries before it has found `WINDOW` matches.
-    fn keyed_query(&self, session: &MongoSession, ids: &[&HandlerId], now: i64) -> Query<'_> {
-        let from = ids
-            .iter()
-            .filter_map(|id| Some(session.handlers.get(*id)?.scanner.keyed_low_water_mark))
-            .min();
-        let keys = doc! {
-            "_id": { "h": "$h", "k": "$k" }, "l": { "$first": "$l" },
-            "d": { "$min": "$d" }, "n": { "$max": "$n" }, "rows": { "$sum": 1 },
-            "end": { "$max": "$d" },
-        };
-        self.db
-            .connections
-            .query(doc! { "h": any_of(ids), "d": { "$gte": from, "$lte": now } })
-            .top(WINDOW, doc! { "d": 1 })
-            .then(doc! { "$group": keys })
-            .then(doc! { "$set": { "is": "key", "h": "$_id.h", "_id": "$_id.k" } })
-    }
-
     /// Builds the query for the heads among the next `PAGE` deliveries after the key `after`, or with `skips`, for the
     /// heads of the next `PAGE` keys. Skipping pays only if keys have followers, because the server then reads up to
     /// 4 MiB of heads ahead, whatever the limit.
     ///
     /// The server can skip from key to key in the index only if the index alone evaluates the whole filter, which rules
     /// out `$exists`, and if the `$group` uses only `$first`.
-    fn heads_query(&self, id: &HandlerId, after: &str, skips: bool) -> Query<'_> {
+    fn heads_query(&self, id: &HandlerId, after: &str, skips: bool) -> Query {
         let mut first = doc! { "_id": "$k", "h": { "$first": "$h" }, "l": { "$first": "$l" }, "d": { "$first": "$d" } };
         first.insert("ro", doc! { "$first": "$ro" });
-        let mut heads = self
-            .db
-            .connections
-            .query(doc! { "h": id.as_str(), "k": { "$gt": after }, "l": { "$gte": 0 } })
-            .then(doc! { "$sort": { "h": 1, "k": 1, "n": 1 } });
+        let mut heads =
+            Query::outbox(doc! { "h": id.as_str(), "k": { "$gt": after }, "l": { "$gte": 0 } })
+                .then(doc! { "$sort": { "h": 1, "k": 1, "n": 1 } });
         if !skips {
             first.insert("rows", doc! { "$sum": 1 });
             heads = heads.then(doc! { "$limit": long(PAGE) });
@@ -286,6 +241,45 @@ impl Sessions {
             heads.then(doc! { "$limit": long(PAGE) })
         }
     }
+}
+
+fn unkeyed(session: &MongoSession, (ids, limit): &Handlers<'_>, now: i64) -> Query {
+    let handlers = || ids.iter().filter_map(|id| session.handlers.get(*id));
+    let from = handlers()
+        .map(|handler| handler.scanner.unkeyed_low_water_mark)
+        .min();
+    let held: Vec<Bson> = handlers()
+        .flat_map(|handler| handler.held.unkeyed.values())
+        .map(id_of)
+        .collect();
+    let mut filter = doc! {
+        "h": any_of(ids), "u": { "$gte": from, "$lte": now },
+        "l": { "$in": handlers().next().map(SessionHandler::active_buckets) },
+    };
+    if !held.is_empty() {
+        filter.insert("_id", doc! { "$nin": held });
+    }
+    // Delayed events of one key can be due at the same time. Shards keep their order only if the sort has it.
+    Query::outbox(filter).top(*limit, doc! { "u": 1, "l": 1, "n": 1 })
+}
+
+/// Builds the query that reads the oldest due deliveries with a key, at most `WINDOW` of them, and groups them by
+/// key. The query does not filter out other sessions' buckets or blocked keys; `offer` does that afterwards. With
+/// such a filter, the server could examine any number of index entries before it has found `WINDOW` matches.
+fn keyed_query(session: &MongoSession, ids: &[&HandlerId], now: i64) -> Query {
+    let from = ids
+        .iter()
+        .filter_map(|id| Some(session.handlers.get(*id)?.scanner.keyed_low_water_mark))
+        .min();
+    let keys = doc! {
+        "_id": { "h": "$h", "k": "$k" }, "l": { "$first": "$l" },
+        "d": { "$min": "$d" }, "n": { "$max": "$n" }, "rows": { "$sum": 1 },
+        "end": { "$max": "$d" },
+    };
+    Query::outbox(doc! { "h": any_of(ids), "d": { "$gte": from, "$lte": now } })
+        .top(WINDOW, doc! { "d": 1 })
+        .then(doc! { "$group": keys })
+        .then(doc! { "$set": { "is": "key", "h": "$_id.h", "_id": "$_id.k" } })
 }
 
 fn any_of(ids: &[&HandlerId]) -> Document {

@@ -89,10 +89,8 @@ impl Sessions {
         let mut events = Events::new();
         take_events(&mut events, found.iter_mut().flat_map(|run| &mut run.rows));
         let missing = missing(&found, &events).into_iter().map(event_id).collect();
-        let read = commands
-            .by_ids(self.db.connections.outbox().name(), missing, doc! {})
-            .await?;
-        take_events(&mut events, &mut rows(read)?);
+        let mut read: Vec<Row> = commands.rows_by_id(missing, doc! {}).await?;
+        take_events(&mut events, &mut read);
         let (mut runs, mut held, mut dead_letters) = (Vec::new(), Vec::new(), Vec::new());
         for CandidateRun { rows, exhausts_key } in found {
             let mut run = Run {

@@ -15,13 +15,14 @@
 use std::collections::{HashMap, HashSet};
 use std::time::Duration;
 
-use mongodb::bson::{Bson, RawBsonRef, RawDocument};
+use mongodb::bson::{Bson, RawBsonRef, RawDocument, doc};
 use relaybus::Result;
 use relaybus::registry::HandlerId;
 use relaybus::store::stable_hash;
 
 use crate::lanes::expired_leases::PeerLease;
-use crate::mongodb::connection::commands::Commands;
+use crate::mongodb::connection::Collection;
+use crate::mongodb::connection::commands::{Commands, Query};
 use crate::mongodb::encoding::documents::{Row, elements, field, handlers_in, number, number_at};
 
 /// Encodes a handler and one of its 32 buckets as one number, for the list of owned buckets in a session's document.
@@ -34,6 +35,29 @@ pub(crate) fn bucket_id(handler: &HandlerId, bucket: u8) -> i64 {
 /// compare that number: they detect an outdated token by the delivery's claim counter alone.
 pub(crate) fn epoch_of(owner: &str) -> i64 {
     (stable_hash(owner) >> 32).cast_signed()
+}
+
+/// Builds the query for all session documents. It omits their lists of claimed deliveries, and adds the server's
+/// time.
+pub(crate) fn all_sessions() -> Query {
+    let fields = doc! {
+        "is": "session", "now": "$$NOW", "t": 1, "sl": 1, "x": 1, "ls": 1, "ck": 1, "hs": 1, "w": 1, "hf": 1, "own": 1,
+    };
+    Query {
+        collection: Collection::SESSIONS,
+        stages: vec![doc! { "$project": fields }],
+    }
+}
+
+/// Reads all session documents, including their lists of claimed deliveries.
+pub(crate) async fn peers(commands: &mut Commands<'_>) -> Result<Vec<SessionDocument>> {
+    let all = commands
+        .fetch(vec![Query::on(Collection::SESSIONS, doc! {})])
+        .await?;
+    Ok(all
+        .iter()
+        .map(|session| SessionDocument::read(session))
+        .collect())
 }
 
 #[derive(Debug)]

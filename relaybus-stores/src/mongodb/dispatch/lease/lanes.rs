@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use mongodb::bson::{Bson, doc};
+use mongodb::bson::Bson;
 use relaybus::Result;
 use relaybus::registry::HandlerId;
 use relaybus::store::TurnRequest;
@@ -11,35 +11,11 @@ use super::document::{SessionDocument, bucket_id, epoch_of};
 use super::session::MongoSession;
 use crate::lanes::LaneSet;
 use crate::lanes::sharing::{LaneOwnership, Load, Peer};
-use crate::mongodb::connection::commands::{Commands, Query};
 use crate::mongodb::dispatch::Sessions;
 use crate::mongodb::encoding::documents::{BUCKETS, bucket_of};
 use crate::mongodb::error::{DUPLICATE, code_in};
 
 impl Sessions {
-    /// Builds the query for all session documents. It omits their lists of claimed deliveries, and adds the server's
-    /// time.
-    pub(crate) fn all_sessions(&self) -> Query<'_> {
-        let fields = doc! {
-            "is": "session", "now": "$$NOW", "t": 1, "sl": 1, "x": 1, "ls": 1, "ck": 1, "hs": 1, "w": 1, "hf": 1, "own": 1,
-        };
-        Query {
-            collection: self.db.connections.sessions(),
-            stages: vec![doc! { "$project": fields }],
-        }
-    }
-
-    /// Reads all session documents, including their lists of claimed deliveries.
-    pub(crate) async fn peers(&self, commands: &mut Commands<'_>) -> Result<Vec<SessionDocument>> {
-        let all = commands
-            .fetch(vec![Query::on(self.db.connections.sessions(), doc! {})])
-            .await?;
-        Ok(all
-            .iter()
-            .map(|session| SessionDocument::read(session))
-            .collect())
-    }
-
     /// Rebalances buckets: decides which ones this session gives up, and acquires free ones up to its share. Returns
     /// whether it tried to acquire any. Lowers `look_again` to the delay after which the session must rebalance again.
     pub(crate) async fn rebalance(

@@ -29,7 +29,7 @@ use relaybus::{Error, Result, clock::Timestamp};
 
 use super::Sessions;
 use crate::mongodb::connection::commands::Commands;
-use crate::mongodb::connection::lock;
+use crate::mongodb::connection::{Collection, lock};
 use document::SessionDocument;
 use heartbeat::Heartbeat;
 use session::{HeldRun, MongoSession};
@@ -55,7 +55,7 @@ impl Sessions {
             heartbeat.replace_lost_session(last_heartbeat);
         }
         let mut commands = self.commands(&session, "open a session");
-        let others = commands.fetch(vec![self.all_sessions()]).await?;
+        let others = commands.fetch(vec![document::all_sessions()]).await?;
         let others: Vec<SessionDocument> = others
             .iter()
             .map(|other| SessionDocument::read(other))
@@ -79,9 +79,7 @@ impl Sessions {
         let mut ids = own.ids(&self.db.connections, &registry).await;
         ids.extend(registry.add_owner(&session.owner_name));
         document.insert("ss", ids);
-        commands
-            .write(doc! { "insert": self.db.connections.sessions(), "documents": [document] })
-            .await?;
+        commands.insert_one(Collection::SESSIONS, document).await?;
         drop(registry);
         lock(&self.lost_heartbeats).pop();
         session
@@ -151,7 +149,7 @@ impl Sessions {
         let statement = doc! { "q": { "_id": &session.owner, "t": { "$lt": session.document.statement_number } }, "u": change };
         let mut commands = self.commands(session, "record the session's claims and lease");
         if commands
-            .write_all("update", self.db.connections.sessions(), vec![statement])
+            .write_all("update", Collection::SESSIONS, vec![statement])
             .await?
             == 0
         {

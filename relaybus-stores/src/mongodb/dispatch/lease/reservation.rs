@@ -36,6 +36,7 @@ use relaybus::{Error, Result};
 
 use super::session::MongoSession;
 use crate::background::elapsed_since;
+use crate::mongodb::connection::Collection;
 use crate::mongodb::dispatch::Sessions;
 use crate::mongodb::encoding::documents::{Row, due_field, fence, id_of, number_at};
 use crate::mongodb::error::malformed;
@@ -53,7 +54,7 @@ impl Sessions {
             let fields = doc! { "h": 1, "ro": 1, "ra": 1 };
             let found: Vec<RawDocumentBuf> = self
                 .commands(session, FINISHING)
-                .by_ids(self.db.connections.outbox().name(), ids, fields)
+                .by_ids(Collection::OUTBOX, ids, fields)
                 .await?;
             let mut reserved: HashMap<DeliveryId, i64> = HashMap::new();
             for document in found {

@@ -26,7 +26,7 @@ use super::session::MongoSession;
 use crate::lanes::expired_leases::PeerLease;
 use crate::machine::clock_or_process_name;
 use crate::mongodb::connection::commands::{Commands, Query};
-use crate::mongodb::connection::lock;
+use crate::mongodb::connection::{Collection, lock};
 use crate::mongodb::dispatch::Sessions;
 use crate::mongodb::encoding::documents::{due_field, elements, fence, field};
 use crate::mongodb::error::{can_retry_transaction, is_conflict, malformed};
@@ -155,8 +155,8 @@ impl Sessions {
     async fn kill_transactions(&self, by: &MongoSession, filter: Document, dead: &[String]) {
         const KILLING: &str = "abort a dead worker's transactions";
         let killed = async {
-            let query = Query::on(self.db.connections.sessions(), filter)
-                .then(doc! { "$project": { "ss": 1 } });
+            let query =
+                Query::on(Collection::SESSIONS, filter).then(doc! { "$project": { "ss": 1 } });
             let found: Vec<RawDocumentBuf> = self.commands(by, KILLING).fetch(vec![query]).await?;
             let ids = found
                 .iter()
@@ -171,19 +171,15 @@ impl Sessions {
             // `ClientSession`s, so a live dispatcher's handlers may be using the same ones. Kill nothing if the
             // document of a session that is not dead lists them too.
             let sharing = doc! { "_id": { "$nin": dead }, "ss": &ids[0] };
-            let sharing = Query::on(self.db.connections.sessions(), sharing)
-                .then(doc! { "$project": { "_id": 1 } });
+            let sharing =
+                Query::on(Collection::SESSIONS, sharing).then(doc! { "$project": { "_id": 1 } });
             let shared = self.commands(by, KILLING).fetch(vec![sharing]).await?;
             if !shared.is_empty() {
                 return Ok(());
             }
             let command = doc! { "killSessions": ids };
-            let kill = self.db.connections.command(command).into_future();
-            self.db
-                .connections
-                .call(KILLING, by.timeout(), kill)
-                .await
-                .map(drop)
+            let kill = self.db.connections.run(KILLING, by.timeout(), command);
+            kill.await.map(drop)
         };
         if let Err(error) = killed.await {
             tracing::debug!(error = %Escaped(&error), "a dead worker's transactions stay open until the server's limit");
@@ -239,7 +235,7 @@ impl Sessions {
         takeover: Option<Takeover>,
     ) -> Result<bool> {
         let result = commands
-            .write(doc! { "findAndModify": self.db.connections.sessions(), "query": filter, "remove": true })
+            .write(doc! { "findAndModify": self.db.connections.name_of(Collection::SESSIONS), "query": filter, "remove": true })
             .await?;
         let Ok(document) = result.get_document("value") else {
             return Ok(false);

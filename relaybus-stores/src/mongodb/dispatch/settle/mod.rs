@@ -106,12 +106,7 @@ impl Sessions {
         now: Timestamp,
     ) -> Result<usize> {
         let mut transaction = self.transactions.begin_internal(Some(limit)).await?;
-        let mut commands = self
-            .db
-            .connections
-            .commands(COMPLETING)
-            .with_timeout(limit)
-            .inside(&mut transaction);
+        let mut commands = transaction.commands(COMPLETING).with_timeout(limit);
         let matched = self.write_completions(&mut commands, leases, now).await?;
         transaction.commit().await?;
         Ok(matched)
@@ -233,8 +228,7 @@ impl Sessions {
             })
             .collect();
         let mut commands = self.commands(session, "record the outcome of deliveries");
-        self.add_rate_limits(&mut commands, settlements, now)
-            .await?;
+        rate_limits::add_rate_limits(&mut commands, settlements, now).await?;
         let (sent, mut matched) = (changes.len(), commands.update(changes).await?);
         if matched < sent {
             session.document.is_dirty = true;

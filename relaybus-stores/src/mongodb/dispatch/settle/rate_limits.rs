@@ -8,51 +8,18 @@ use mongodb::bson::{Document, RawDocument, doc};
 use relaybus::store::{RateLimit, Settlement};
 use relaybus::{Result, clock::Timestamp, registry::HandlerId};
 
+use crate::mongodb::connection::Collection;
 use crate::mongodb::connection::commands::{Commands, Query};
 use crate::mongodb::dispatch::Sessions;
 use crate::mongodb::encoding::documents::number_at;
 use crate::mongodb::error::{UNAUTHORIZED, code_in};
 
 impl Sessions {
-    /// Stores the rate limits that these settlements carry, and deletes expired ones.
-    pub(crate) async fn add_rate_limits(
-        &self,
-        commands: &mut Commands<'_>,
-        settlements: &[Settlement],
-        now: Timestamp,
-    ) -> Result<()> {
-        let limits = settlements
-            .iter()
-            .filter_map(|settlement| settlement.rate_limit.as_ref());
-        let upserts: Vec<Document> = limits
-            .map(|limit| {
-                let id = doc! { "h": limit.handler.as_str(), "t": limit.tenant_text() };
-                doc! { "q": { "_id": id }, "u": { "$max": { "until": limit.until.as_micros() } }, "upsert": true }
-            })
-            .collect();
-        if upserts.is_empty() {
-            return Ok(());
-        }
-        let expired = doc! { "q": { "until": { "$lt": now.as_micros() } }, "limit": 0 };
-        commands
-            .write_all("delete", self.db.connections.rate_limits(), vec![expired])
-            .await?;
-        commands
-            .write_all("update", self.db.connections.rate_limits(), upserts)
-            .await
-            .map(drop)
-    }
-
-    pub(crate) fn all_rate_limits(&self) -> Query<'_> {
-        Query::on(self.db.connections.rate_limits(), doc! {})
-            .then(doc! { "$set": { "is": "limit" } })
-    }
-
     /// Lists the stored rate limits for an operator. If scheduling is off, the operator's database user may lack access
     /// to this collection, so an authorization error yields an empty list.
     pub(crate) async fn list_rate_limits(&self) -> Result<Vec<RateLimit>> {
         let mut commands = self.db.connections.commands("list rate limits");
-        match commands.fetch(vec![self.all_rate_limits()]).await {
+        match commands.fetch(vec![all_rate_limits()]).await {
             Ok(found) => Ok(found.iter().filter_map(|one| rate_limit_in(one)).collect()),
             Err(error) if !self.db.options.scheduling && code_in(&error) == Some(UNAUTHORIZED) => {
                 Ok(Vec::new())
@@ -75,9 +42,41 @@ impl Sessions {
         }
         let all = doc! { "q": { "_id.h": handler.as_str() }, "limit": 0 };
         commands
-            .write_all("delete", self.db.connections.rate_limits(), vec![all])
+            .write_all("delete", Collection::RATE_LIMITS, vec![all])
             .await
     }
+}
+
+/// Stores the rate limits that these settlements carry, and deletes expired ones.
+pub(crate) async fn add_rate_limits(
+    commands: &mut Commands<'_>,
+    settlements: &[Settlement],
+    now: Timestamp,
+) -> Result<()> {
+    let limits = settlements
+        .iter()
+        .filter_map(|settlement| settlement.rate_limit.as_ref());
+    let upserts: Vec<Document> = limits
+        .map(|limit| {
+            let id = doc! { "h": limit.handler.as_str(), "t": limit.tenant_text() };
+            doc! { "q": { "_id": id }, "u": { "$max": { "until": limit.until.as_micros() } }, "upsert": true }
+        })
+        .collect();
+    if upserts.is_empty() {
+        return Ok(());
+    }
+    let expired = doc! { "q": { "until": { "$lt": now.as_micros() } }, "limit": 0 };
+    commands
+        .write_all("delete", Collection::RATE_LIMITS, vec![expired])
+        .await?;
+    commands
+        .write_all("update", Collection::RATE_LIMITS, upserts)
+        .await
+        .map(drop)
+}
+
+pub(crate) fn all_rate_limits() -> Query {
+    Query::on(Collection::RATE_LIMITS, doc! {}).then(doc! { "$set": { "is": "limit" } })
 }
 
 pub(crate) fn rate_limit_in(document: &RawDocument) -> Option<RateLimit> {

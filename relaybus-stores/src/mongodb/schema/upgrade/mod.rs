@@ -19,6 +19,7 @@ use relaybus::store::StoreTransaction;
 use relaybus::{Error, Result};
 
 use super::Schema;
+use crate::mongodb::connection::Collection;
 use crate::mongodb::connection::commands::{Commands, Query};
 use crate::mongodb::error::{UNAUTHORIZED, can_retry_transaction, code_in, malformed};
 use crate::mongodb::transaction::Backoff;
@@ -56,18 +57,14 @@ impl Schema {
         if self.must_upgrade().await? {
             return Err(Error::configuration(format!(
                 "`{}` has events from the TypeScript package that have not been migrated yet: stop the TypeScript processes and call `setup`",
-                self.old("events")
+                self.db.connections.name_of(Collection::OLD_EVENTS)
             )));
         }
         Ok(())
     }
 
-    fn old(&self, name: &str) -> String {
-        format!("{}{name}", self.db.options.prefix)
-    }
-
     async fn must_upgrade(&self) -> Result<bool> {
-        let indexes = match self.indexes(&self.old("deliveries")).await {
+        let indexes = match self.indexes(Collection::OLD_DELIVERIES).await {
             // A database user with privileges only on this store's collections cannot read those of the TypeScript
             // implementation of relaybus. Skip the migration of their events.
             Err(error) if code_in(&error) == Some(UNAUTHORIZED) => return Ok(false),
@@ -80,7 +77,7 @@ impl Schema {
             .filter_map(|index| index.as_document()?.get_document("key").ok())
             .any(|key| key.keys().eq(["eventId", "handler"]));
         let mut commands = self.db.connections.commands(UPGRADING);
-        if indexes.is_empty() || self.marker(&mut commands).await?.contains_key("done") {
+        if indexes.is_empty() || read_marker(&mut commands).await?.contains_key("done") {
             return Ok(false);
         }
         if !has_index {
@@ -93,8 +90,9 @@ impl Schema {
     /// the index by which the store recognizes that collection, so that they are not migrated. A restore from a backup
     /// can omit that index.
     async fn reject_unindexed_data(&self, commands: &mut Commands<'_>) -> Result<()> {
-        let (name, exists) = (self.old("deliveries"), doc! { "$exists": true });
-        let sample = Query::on(&name, doc! {})
+        let name: String = self.db.connections.name_of(Collection::OLD_DELIVERIES);
+        let exists = doc! { "$exists": true };
+        let sample = Query::on(Collection::OLD_DELIVERIES, doc! {})
             .then(doc! { "$limit": 1 })
             .then(doc! { "$match": { "eventId": &exists, "handler": &exists } });
         match commands.fetch(vec![sample]).await {
@@ -107,25 +105,11 @@ impl Schema {
         }
     }
 
-    async fn marker(&self, commands: &mut Commands<'_>) -> Result<Document> {
-        let mut found = commands
-            .by_ids(self.db.connections.keys(), vec![marker_id()], doc! {})
-            .await?;
-        let document = found.pop().unwrap_or_default();
-        document.try_into().map_err(malformed)
-    }
-
     async fn copy_batch(&self) -> Result<()> {
         let mut transaction = self.transactions.begin_internal(None).await?;
-        let mut commands = self
-            .db
-            .connections
-            .commands(UPGRADING)
-            .inside(&mut transaction);
-        let mut marker = self.marker(&mut commands).await?;
-        let events = commands
-            .fetch(vec![self.next_events(&self.old("events"), &marker)])
-            .await?;
+        let mut commands = transaction.commands(UPGRADING);
+        let mut marker = read_marker(&mut commands).await?;
+        let events = commands.fetch(vec![self.next_events(&marker)]).await?;
         if events.is_empty() {
             marker.insert("done", true);
         }
@@ -146,20 +130,28 @@ impl Schema {
         }
         let advance = doc! { "q": { "_id": marker_id() }, "u": marker, "upsert": true };
         commands
-            .write_all("update", self.db.connections.keys(), vec![advance])
+            .write_all("update", Collection::KEYS, vec![advance])
             .await?;
         commands.insert(&documents).await?;
         Ok(transaction.commit().await?)
     }
 
-    fn next_events<'a>(&self, collection: &'a str, marker: &Document) -> Query<'a> {
+    fn next_events(&self, marker: &Document) -> Query {
         let after = marker.get("after").cloned().unwrap_or(Bson::MinKey);
         let deliveries = doc! {
-            "from": self.old("deliveries"), "localField": "_id", "foreignField": "eventId",
+            "from": self.db.connections.name_of(Collection::OLD_DELIVERIES), "localField": "_id", "foreignField": "eventId",
             "as": "deliveries",
         };
-        Query::on(collection, doc! { "_id": { "$gt": after } })
+        Query::on(Collection::OLD_EVENTS, doc! { "_id": { "$gt": after } })
             .top(BATCH, doc! { "_id": 1 })
             .then(doc! { "$lookup": deliveries })
     }
+}
+
+async fn read_marker(commands: &mut Commands<'_>) -> Result<Document> {
+    let mut found = commands
+        .by_ids(Collection::KEYS, vec![marker_id()], doc! {})
+        .await?;
+    let document = found.pop().unwrap_or_default();
+    document.try_into().map_err(malformed)
 }
