@@ -235,11 +235,7 @@ use transaction::Transactions;
 /// those buses stops, the store closes, and so do all of its clones.
 #[derive(Clone)]
 pub struct MongoStore {
-    db: Arc<Db>,
-    schema: Arc<Schema>,
-    transactions: Arc<Transactions>,
-    publisher: Arc<Publisher>,
-    sessions: Arc<Sessions>,
+    assembly: Arc<Assembly>,
     parts: Parts,
 }
 
@@ -295,13 +291,13 @@ impl MongoStore {
     /// # Cancel safety
     /// If the future is dropped, the next `setup` continues.
     pub async fn complete_setup(&self) -> Result<()> {
-        boxed(self.schema.setup(Goal::Complete)).await
+        boxed(self.assembly.schema.setup(Goal::Complete)).await
     }
 
     /// Returns the database that contains the store's collections.
     #[must_use]
     pub fn db(&self) -> &Database {
-        self.db.connections.database()
+        self.assembly.db.connections.database()
     }
 
     fn open(options: MongoOptions, client: &Client, owns_client: bool) -> Result<Self> {
@@ -334,22 +330,15 @@ impl MongoStore {
             sessions.clone(),
         ));
         let assembly = Arc::new(Assembly {
-            db: db.clone(),
-            schema: schema.clone(),
-            transactions: transactions.clone(),
-            publisher: publisher.clone(),
-            sessions: sessions.clone(),
-            owns_client,
-        });
-        let parts = Parts::new(assembly, retention, operator).shared();
-        Ok(Self {
             db,
             schema,
             transactions,
             publisher,
             sessions,
-            parts,
-        })
+            owns_client,
+        });
+        let parts = Parts::new(assembly.clone(), retention, operator).shared();
+        Ok(Self { assembly, parts })
     }
 }
 
@@ -392,7 +381,7 @@ impl fmt::Debug for MongoStore {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("MongoStore")
             .field("database", &self.db().name())
-            .field("options", &self.db.options)
+            .field("options", &self.assembly.db.options)
             .finish_non_exhaustive()
     }
 }
@@ -408,7 +397,7 @@ impl EventStore for MongoStore {
     }
 
     async fn begin(&self, options: &store::TransactionOptions) -> Result<Self::Transaction> {
-        outlined!(self.transactions.begin(options)).await
+        outlined!(self.assembly.transactions.begin(options)).await
     }
 
     async fn append<'c>(
@@ -416,7 +405,7 @@ impl EventStore for MongoStore {
         session: &'c mut ClientSession,
         batch: &AppendBatch,
     ) -> Result<Appended> {
-        boxed(self.publisher.append(session, batch)).await
+        boxed(self.assembly.publisher.append(session, batch)).await
     }
 
     async fn put_timer<'c>(
@@ -424,7 +413,7 @@ impl EventStore for MongoStore {
         session: &'c mut ClientSession,
         timer: &'c TimerWrite<'c>,
     ) -> Result<TimerFound> {
-        boxed(self.publisher.put_timer(session, timer)).await
+        boxed(self.assembly.publisher.put_timer(session, timer)).await
     }
 
     async fn take_timers<'c>(
@@ -433,7 +422,7 @@ impl EventStore for MongoStore {
         names: &'c [&'c str],
         now: Timestamp,
     ) -> Result<Vec<StoredTimer>> {
-        boxed(self.publisher.take_timers(session, names, now)).await
+        boxed(self.assembly.publisher.take_timers(session, names, now)).await
     }
 
     async fn mark_announced<'c>(
@@ -441,7 +430,7 @@ impl EventStore for MongoStore {
         handle: &'c mut ClientSession,
         letters: &'c [&'c Delivery],
     ) -> Result<bool> {
-        boxed(self.publisher.mark_announced(handle, letters)).await
+        boxed(self.assembly.publisher.mark_announced(handle, letters)).await
     }
 
     async fn complete_in(
@@ -450,11 +439,8 @@ impl EventStore for MongoStore {
         completed: &Completed,
         now: Timestamp,
     ) -> Result<Settled> {
-        outlined!(
-            self.sessions
-                .complete_in(transaction, &completed.lease, now)
-        )
-        .await
+        let sessions = &self.assembly.sessions;
+        outlined!(sessions.complete_in(transaction, &completed.lease, now)).await
     }
 
     async fn complete_all_in(
@@ -464,6 +450,7 @@ impl EventStore for MongoStore {
         now: Timestamp,
     ) -> Result<bool> {
         let leases: Vec<&Lease> = completed.iter().map(|one| &one.lease).collect();
-        outlined!(self.sessions.complete_all_in(transaction, &leases, now)).await
+        let sessions = &self.assembly.sessions;
+        outlined!(sessions.complete_all_in(transaction, &leases, now)).await
     }
 }

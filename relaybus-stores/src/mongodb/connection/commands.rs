@@ -182,10 +182,8 @@ impl<'a> Commands<'a> {
         statements: Vec<Document>,
     ) -> Result<()> {
         for part in parts(statements, PART_LENGTH, size_of_document) {
-            let (name, ordered) = (
-                self.connections.name_of(collection),
-                self.can_afford_order(),
-            );
+            let name: String = self.connections.name_of(collection);
+            let ordered = self.can_afford_order();
             self.write(doc! { "update": name, "updates": part, "ordered": ordered })
                 .await?;
         }

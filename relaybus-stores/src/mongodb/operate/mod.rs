@@ -61,13 +61,11 @@ use tokio::sync::Semaphore;
 use super::append::Publisher;
 use super::connection::Collection;
 use super::connection::commands::Commands;
-use super::connection::server::TIMEOUT;
 use super::db::Db;
 use super::dispatch::Sessions;
-use super::error::{DUPLICATE, can_retry_transaction, code_in};
 use super::retention::Retention;
 use super::schema::Schema;
-use super::transaction::{Backoff, Transactions};
+use super::transaction::Transactions;
 use crate::forward::forward;
 use crate::optional_steps::index_problem;
 
@@ -113,10 +111,6 @@ impl Operator {
     async fn read_dead_count(&self, range: &DeadRange, counting: Counting) -> Result<Count> {
         self.count("errors", dead::range_filter(range), counting)
             .await
-    }
-
-    async fn read_rate_limits(&self) -> Result<Vec<RateLimit>> {
-        self.sessions.list_rate_limits().await
     }
 
     async fn read_problems(&self, _now: Timestamp) -> Result<Vec<DatabaseProblem>> {
@@ -222,18 +216,5 @@ impl AdminStore for Operator {
         name: Option<&'a str>,
     ) -> Answer<'a, ()> {
         Box::pin(self.remove_reports(kind as i32, range, name))
-    }
-}
-
-/// Repeats a transaction while it conflicts with another one, which may also have inserted the same document first.
-async fn retry_conflicts<T, F: Future<Output = Result<T>>>(attempt: impl Fn() -> F) -> Result<T> {
-    let mut backoff = Backoff::new(TIMEOUT);
-    loop {
-        match attempt().await {
-            Err(error)
-                if (can_retry_transaction(&error) || code_in(&error) == Some(DUPLICATE))
-                    && backoff.wait_after(&error).await => {}
-            result => return result,
-        }
     }
 }

@@ -12,15 +12,16 @@ use relaybus::Result;
 use relaybus::store::operate::{Change, Record, Step};
 use relaybus::store::{AfterCrash, StoreTransaction};
 
+use super::Operator;
 use super::again::deliver_again;
 use super::changes::{deliver, discard, give_up, is_dead, is_pending, requeue, run_now};
 use super::hand_over::hand_over;
-use super::{Operator, retry_conflicts};
 use crate::mongodb::connection::Collection;
 use crate::mongodb::connection::commands::{Commands, Query};
 use crate::mongodb::dispatch::lease::takeover::Takeover;
 use crate::mongodb::encoding::documents::number_at;
 use crate::mongodb::retention::purge::PurgeCursor;
+use crate::mongodb::transaction::retry_conflicts;
 use crate::mongodb::wakeups::{RESCAN_ALL, wake_up_document};
 
 /// The result of the changes that one transaction of an admin action has made.

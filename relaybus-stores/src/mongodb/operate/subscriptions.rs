@@ -12,7 +12,7 @@ use relaybus::store::operate::{Answer, Page};
 use relaybus::store::subscriptions::{Decide, EventSummary, Scan, Subscription, SubscriptionStore};
 use relaybus::{Result, clock::Timestamp, registry::HandlerId};
 
-use super::{Operator, retry_conflicts};
+use super::Operator;
 use crate::background::sleep;
 use crate::mongodb::append::subscriptions_version::SubscriptionsVersion;
 use crate::mongodb::connection::commands::{Commands, Query};
@@ -20,6 +20,7 @@ use crate::mongodb::connection::server::TIMEOUT;
 use crate::mongodb::connection::{Collection, PRIMARY};
 use crate::mongodb::encoding::documents::number_at;
 use crate::mongodb::error::{UNAUTHORIZED, code_in, meta_error};
+use crate::mongodb::transaction::Backoff;
 
 const CHANGING: &str = "change the subscriptions";
 const RENEWING: &str = "renew the subscriptions of the worker's handlers";
@@ -38,8 +39,13 @@ impl SubscriptionStore for Operator {
 
     fn change_subscriptions<'a>(&'a self, decide: Decide<'a>) -> Answer<'a, ()> {
         Box::pin(async move {
-            let commits: String = self.next_cluster_time().await?;
-            retry_conflicts(|| self.try_change(decide, &commits)).await
+            let (commits, mut backoff) = (self.next_cluster_time().await?, Backoff::new(TIMEOUT));
+            loop {
+                match self.try_change(decide, &commits).await {
+                    Err(error) if backoff.wait_after_conflict(&error).await => {}
+                    result => return result,
+                }
+            }
         })
     }
 

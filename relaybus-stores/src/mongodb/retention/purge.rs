@@ -24,10 +24,8 @@ use super::Retention;
 use super::removal::remove_unhandled;
 use crate::mongodb::connection::commands::{Commands, Query, id_parts, rows};
 use crate::mongodb::connection::lock;
-use crate::mongodb::connection::server::TIMEOUT;
 use crate::mongodb::encoding::documents::{Row, long, separate_id};
-use crate::mongodb::error::can_retry_transaction;
-use crate::mongodb::transaction::Backoff;
+use crate::mongodb::transaction::retry_conflicts;
 
 /// Where a purge resumes: the storage time and the position (the number that orders stored events) of the last event
 /// that it examined. `None` starts from the oldest event.
@@ -45,13 +43,9 @@ impl Retention {
     pub(crate) async fn purge_once(&self, request: &PurgeRequest) -> Result<Purged> {
         let (mut of_dead, mut of_events) = (*request, *request);
         (of_dead.completed_before, of_events.dead_before) = (None, None);
-        let (mut dead, mut backoff) = (Purged::default(), Backoff::new(TIMEOUT));
-        while of_dead.dead_before.is_some() {
-            match self.purge_in_transaction(&of_dead).await {
-                Err(error) if can_retry_transaction(&error) && backoff.wait_after(&error).await => {
-                }
-                result => (dead, of_dead.dead_before) = (result?, None),
-            }
+        let mut dead = Purged::default();
+        if of_dead.dead_before.is_some() {
+            dead = retry_conflicts(|| self.purge_in_transaction(&of_dead)).await?;
         }
         if dead.more {
             return Ok(dead);

@@ -25,10 +25,8 @@ use crate::mongodb::connection::{Collection, PRIMARY};
 impl Schema {
     pub(crate) async fn check_shard_keys(&self) -> Result<()> {
         let timers = self.db.options.timers.then_some(Collection::TIMERS);
-        for collection in [Collection::OUTBOX, Collection::KEYS]
-            .into_iter()
-            .chain(timers)
-        {
+        let always = [Collection::OUTBOX, Collection::KEYS];
+        for collection in always.into_iter().chain(timers) {
             let collection: String = self.db.connections.name_of(collection);
             let Some(key) = self.shard_key(&collection).await else {
                 continue;

@@ -44,7 +44,8 @@ use super::connection::{Collection, lock, random_byte};
 use super::db::Db;
 use crate::background::{detach, elapsed_since, instant, run_to_completion, sleep, timeout};
 use crate::mongodb::error::{
-    DriverError, MAX_TIME_EXPIRED, code, is_conflict, is_transient, store_error, timed_out,
+    DUPLICATE, DriverError, MAX_TIME_EXPIRED, can_retry_transaction, code, code_in, is_conflict,
+    is_transient, store_error, timed_out,
 };
 use crate::precompile::outlined;
 
@@ -319,6 +320,19 @@ pub(crate) async fn abort(session: &mut ClientSession) {
     drop(timeout(TIMEOUT, session.abort_transaction().into_future()).await);
 }
 
+/// Repeats a transaction while it conflicts with another one.
+pub(crate) async fn retry_conflicts<T, F: Future<Output = Result<T>>>(
+    attempt: impl Fn() -> F,
+) -> Result<T> {
+    let mut backoff = Backoff::new(TIMEOUT);
+    loop {
+        match attempt().await {
+            Err(error) if backoff.wait_after_conflict(&error).await => {}
+            result => return result,
+        }
+    }
+}
+
 /// Exponential backoff with jitter between retries, up to a total timeout.
 pub(crate) struct Backoff {
     began: Instant,
@@ -358,6 +372,13 @@ impl Backoff {
         sleep(self.max_delay * u32::from(random_byte()) / 255).await;
         self.max_delay = (self.max_delay * 3 / 2).min(Duration::from_millis(100));
         true
+    }
+
+    /// Like [`Self::wait_after`], but only if the transaction has conflicted with another one, which may also have
+    /// inserted the same document first.
+    pub(crate) async fn wait_after_conflict(&mut self, error: &Error) -> bool {
+        (can_retry_transaction(error) || code_in(error) == Some(DUPLICATE))
+            && self.wait_after(error).await
     }
 }
 

@@ -125,7 +125,7 @@ impl Sessions {
         let beats: bool = sweeps && heartbeat.is_some_and(|beat| beat.is_due(request.steady));
         let renew: Option<Timestamp> = request
             .renew
-            .or(beats.then(|| request.steady.after(session.lease)));
+            .or(beats.then(|| request.steady.after(session.request.lease)));
         // `has_renewed` means that the previous cycle failed, and that `turn` has therefore already renewed the lease
         // at the start of this cycle. Avoid a second write that would only renew it again: the failure may have been
         // the election of a new primary, after which writes are slow.
@@ -154,7 +154,7 @@ impl Sessions {
         let holds_whole_keys =
             |own: &SessionHandler| own.held.runs.values().all(|run| run.last_of_key.is_some());
         turn.caught_up = (limits.slots.keys().copied())
-            .filter(|id| !session.scheduled.contains(*id))
+            .filter(|id| !session.request.scheduled.contains(*id))
             .filter(|id| session.handlers.get(*id).is_some_and(holds_whole_keys))
             .cloned()
             .collect();
@@ -250,7 +250,7 @@ impl Sessions {
 /// jump or an interrupted cycle. Returns whether this cycle must sweep.
 fn prepare(session: &mut MongoSession, request: &TurnRequest<'_>, has_stream: bool) -> bool {
     let was_interrupted = std::mem::replace(&mut session.was_interrupted, true);
-    let soon = request.steady.after(session.lease / 3);
+    let soon = request.steady.after(session.request.lease / 3);
     if was_interrupted && soon >= session.expires_at {
         session.takeover_backoff = Some(soon.after(session.timeout()));
     }

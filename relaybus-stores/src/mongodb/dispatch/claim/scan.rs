@@ -305,7 +305,7 @@ fn groups<'w>(
         else {
             continue;
         };
-        if session.scheduled.contains(id) {
+        if session.request.scheduled.contains(id) {
             // This handler's deliveries without a key are claimed through queues, so only its keys are scanned here.
         } else if limit < limits.runs {
             groups.push((vec![id], limit));

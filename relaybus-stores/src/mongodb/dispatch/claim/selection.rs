@@ -10,7 +10,6 @@ use relaybus::{Envelope, Error, Result, clock::Timestamp, observe::ErrorInfo};
 
 use super::limits::ClaimLimits;
 use super::runs::CandidateRun;
-use crate::mongodb::connection::commands::rows;
 use crate::mongodb::dispatch::Sessions;
 use crate::mongodb::dispatch::lease::session::{HeldRun, MongoSession};
 use crate::mongodb::dispatch::settle::{dead_letter_update, park_update};

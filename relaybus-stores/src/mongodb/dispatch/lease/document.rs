@@ -51,13 +51,15 @@ pub(crate) fn all_sessions() -> Query {
 
 /// Reads all session documents, including their lists of claimed deliveries.
 pub(crate) async fn peers(commands: &mut Commands<'_>) -> Result<Vec<SessionDocument>> {
-    let all = commands
-        .fetch(vec![Query::on(Collection::SESSIONS, doc! {})])
-        .await?;
-    Ok(all
-        .iter()
-        .map(|session| SessionDocument::read(session))
-        .collect())
+    fetch(commands, Query::on(Collection::SESSIONS, doc! {})).await
+}
+
+pub(super) async fn fetch(
+    commands: &mut Commands<'_>,
+    query: Query,
+) -> Result<Vec<SessionDocument>> {
+    let all = commands.fetch(vec![query]).await?;
+    Ok(all.iter().map(|one| SessionDocument::read(one)).collect())
 }
 
 #[derive(Debug)]

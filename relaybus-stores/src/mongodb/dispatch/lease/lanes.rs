@@ -27,7 +27,8 @@ impl Sessions {
     ) -> Result<bool> {
         let (mut after, mut taken) = (Vec::new(), Vec::<Bson>::new());
         for (id, handler) in &mut session.handlers {
-            let (ownership, free) = bucket_ownership(id, handler.mine, others, session.siblings);
+            let (ownership, free) =
+                bucket_ownership(id, handler.mine, others, session.request.siblings);
             let load: Load = Load::of(request, id, bucket_of);
             let decision = handler
                 .buckets

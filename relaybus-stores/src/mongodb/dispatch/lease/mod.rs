@@ -30,7 +30,6 @@ use relaybus::{Error, Result, clock::Timestamp};
 use super::Sessions;
 use crate::mongodb::connection::commands::Commands;
 use crate::mongodb::connection::{Collection, lock};
-use document::SessionDocument;
 use heartbeat::Heartbeat;
 use session::{HeldRun, MongoSession};
 
@@ -55,15 +54,11 @@ impl Sessions {
             heartbeat.replace_lost_session(last_heartbeat);
         }
         let mut commands = self.commands(&session, "open a session");
-        let others = commands.fetch(vec![document::all_sessions()]).await?;
-        let others: Vec<SessionDocument> = others
-            .iter()
-            .map(|other| SessionDocument::read(other))
-            .collect();
+        let others = document::fetch(&mut commands, document::all_sessions()).await?;
         let opened = DateTime::from_millis(self.db.connections.now().await?.as_millis());
         let mut document = doc! {
             "_id": &session.owner, "t": session.document.statement_number, "own": session.bucket_ids(), "hf": [],
-            "x": session.expires_at.as_micros(), "ls": Timestamp::EPOCH.after(session.lease).as_micros(),
+            "x": session.expires_at.as_micros(), "ls": Timestamp::EPOCH.after(session.request.lease).as_micros(),
             "ck": takeover::own_clock(), "r": opened,
             "hs": request.handlers.iter().map(HandlerId::as_str).collect::<Vec<_>>(),
         };

@@ -48,7 +48,10 @@ impl Sessions {
     /// takeover *reserves* the deliveries of non-transactional handlers, by delaying them and writing the session's
     /// name into them. This function loads the reserved deliveries into `session.reserved` if that map is empty.
     pub(crate) async fn find_reservations(&self, session: &mut MongoSession) -> Result<bool> {
-        if session.reserved.is_empty() && session.heartbeat.is_some() && !session.has_global_limit {
+        if session.reserved.is_empty()
+            && session.heartbeat.is_some()
+            && !session.request.has_global_limit
+        {
             let held = session.handlers.values().flat_map(|own| own.held.leases());
             let ids: Vec<Bson> = held.map(id_of).collect();
             let fields = doc! { "h": 1, "ro": 1, "ra": 1 };
@@ -154,7 +157,9 @@ pub(crate) fn without_delay(mut change: Document, lease: &Lease, verdict: &Verdi
 fn reservation_fence(session: &MongoSession, lease: &Lease) -> Document {
     // Keep a safety margin: workers only estimate the server's clock, so one may consider the delivery due a little
     // early.
-    let margin: i64 = Timestamp::EPOCH.after(session.lease / 20).as_micros();
+    let margin: i64 = Timestamp::EPOCH
+        .after(session.request.lease / 20)
+        .as_micros();
     let soon = doc! { "$add": [{ "$multiply": [{ "$toLong": "$$NOW" }, 1_000] }, margin] };
     let due: String = format!("${}", due_field(lease.key.as_ref()));
     let mut filter: Document = fence(vec![id_of(lease)], lease.token.claims + 1);

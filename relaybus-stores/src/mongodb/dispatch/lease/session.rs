@@ -9,7 +9,7 @@ use mongodb::bson::{Bson, Document, doc};
 use relaybus::clock::Timestamp;
 use relaybus::event::{EventId, OrderingKey};
 use relaybus::registry::HandlerId;
-use relaybus::store::{AfterCrash, DeliveryId, Lease, SessionRequest};
+use relaybus::store::{DeliveryId, Lease, SessionRequest};
 
 use super::document::{bucket_id, epoch_of};
 use super::heartbeat::Heartbeat;
@@ -30,12 +30,8 @@ pub(crate) struct MongoSession {
     pub(crate) owner_name: Arc<str>,
     pub(crate) heartbeat: Option<Heartbeat>,
     pub(crate) epoch: i64,
-    pub(crate) lease: Duration,
-    pub(crate) siblings: usize,
-    pub(crate) has_global_limit: bool,
-    pub(crate) after_crash: AfterCrash,
-    /// The handlers whose dead letters block their keys.
-    parking: Vec<HandlerId>,
+    /// The request that opened the session, which holds its settings.
+    pub(crate) request: SessionRequest,
     /// When the lease expires, in monotonic time.
     pub(crate) expires_at: Timestamp,
     /// Until this monotonic time, the session takes over no other session. It is set after a suspected database outage,
@@ -49,8 +45,6 @@ pub(crate) struct MongoSession {
     pub(crate) reserved: HashMap<DeliveryId, i64>,
     pub(crate) document: DocumentState,
     pub(crate) paused: Paused,
-    /// The handlers whose deliveries without a key are claimed only through priority and tenant queues.
-    pub(crate) scheduled: Vec<HandlerId>,
     /// Whether the previous dispatch cycle failed or was cancelled, in which case the next cycle sweeps and scans from
     /// the beginning. Each cycle sets the flag at its start, and clears it at the end of `claim`. A session that only
     /// finishes its `reserved` deliveries skips `claim`, so its flag stays set.
@@ -151,11 +145,7 @@ impl MongoSession {
             owner_name: request.owner.as_str().into(),
             heartbeat: None,
             epoch: epoch_of(&request.owner),
-            lease: request.lease,
-            siblings: request.siblings,
-            has_global_limit: request.has_global_limit,
-            after_crash: request.after_crash.clone(),
-            parking: request.parking.clone(),
+            request: request.clone(),
             expires_at: request.steady.after(request.lease),
             takeover_backoff: None,
             handlers: request
@@ -165,7 +155,6 @@ impl MongoSession {
                 .collect(),
             reserved: HashMap::new(),
             paused: Paused::default(),
-            scheduled: request.scheduled.clone(),
             document: DocumentState::default(),
             was_interrupted: false,
             earliest_notified,
@@ -180,12 +169,12 @@ impl MongoSession {
     /// Returns the timeout for this session's commands. It is a third of the lease, but at least a second, so that
     /// after a timeout another command can still renew the lease in time.
     pub(crate) fn timeout(&self) -> Duration {
-        (self.lease / 3).max(Duration::from_secs(1))
+        (self.request.lease / 3).max(Duration::from_secs(1))
     }
 
     /// Whether dead-lettering a delivery with this handler and key parks the key.
     pub(crate) fn parks(&self, handler: &HandlerId, key: Option<&OrderingKey>) -> bool {
-        key.is_some() && self.parking.contains(handler)
+        key.is_some() && self.request.parking.contains(handler)
     }
 
     pub(crate) fn held(&self) -> usize {

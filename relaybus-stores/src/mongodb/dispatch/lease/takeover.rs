@@ -217,7 +217,7 @@ impl Sessions {
         let mut transaction = self.transactions.begin_internal(Some(by.timeout())).await?;
         let mut commands = self.commands(by, "end a session").inside(&mut transaction);
         let was_there = self
-            .remove_session(&mut commands, filter, &by.after_crash, takeover)
+            .remove_session(&mut commands, filter, &by.request.after_crash, takeover)
             .await?;
         if was_there {
             transaction.commit().await?;

@@ -19,7 +19,7 @@
 //!   or admin action increments the claim counter, even in a relaybus version that does not know `rj`. The delivery
 //!   then runs alone again.
 
-pub(super) mod rate_limits;
+pub(crate) mod rate_limits;
 
 use std::collections::{BTreeMap, HashSet};
 use std::time::Duration;
