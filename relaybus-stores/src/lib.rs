@@ -3,18 +3,16 @@
 // The README's example compiles only with this feature.
 #![cfg_attr(any(not(doctest), feature = "sqlite"), doc = include_str!("../README.md"))]
 #![cfg_attr(docsrs, feature(doc_cfg))]
+// Without a store, the crate is empty.
+#![cfg(any(feature = "mongodb-any-bson", feature = "postgres", feature = "sqlite"))]
 
-#[cfg(any(feature = "mongodb-any-bson", feature = "postgres", feature = "sqlite"))]
 mod background;
-#[cfg(any(feature = "mongodb-any-bson", feature = "postgres", feature = "sqlite"))]
 mod forward;
-#[cfg(any(feature = "mongodb-any-bson", feature = "postgres", feature = "sqlite"))]
 mod ids;
 #[cfg(any(feature = "mongodb-any-bson", feature = "postgres"))]
 mod lanes;
 #[cfg(any(feature = "postgres", feature = "sqlite"))]
 mod lent;
-#[cfg(any(feature = "mongodb-any-bson", feature = "postgres", feature = "sqlite"))]
 mod machine;
 #[cfg(feature = "mongodb-any-bson")]
 pub mod mongodb;
@@ -22,13 +20,10 @@ pub mod mongodb;
 mod optional_steps;
 #[cfg(feature = "postgres")]
 pub mod postgres;
-#[cfg(any(feature = "mongodb-any-bson", feature = "postgres", feature = "sqlite"))]
 mod precompile;
 #[cfg(any(feature = "postgres", feature = "sqlite"))]
 mod queue_sql;
-#[cfg(any(feature = "mongodb-any-bson", feature = "postgres", feature = "sqlite"))]
 mod rejections;
-#[cfg(any(feature = "mongodb-any-bson", feature = "postgres", feature = "sqlite"))]
 mod revision;
 #[cfg(feature = "sqlite")]
 pub mod sqlite;
@@ -36,7 +31,6 @@ pub mod sqlite;
 mod sqlx_errors;
 #[cfg(any(feature = "postgres", feature = "sqlite"))]
 mod statements;
-#[cfg(any(feature = "mongodb-any-bson", feature = "postgres", feature = "sqlite"))]
 mod timer_errors;
 #[cfg(any(feature = "mongodb-any-bson", feature = "postgres"))]
 mod urls;
