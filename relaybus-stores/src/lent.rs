@@ -8,6 +8,7 @@
 //!
 //! The stores recognize their connections by memory address. Each transaction is boxed, so the address does not change.
 
+use std::any::{Any, TypeId};
 use std::collections::BTreeSet;
 use std::ops::{Deref, DerefMut};
 use std::sync::Mutex;
@@ -20,6 +21,20 @@ static ADDRESSES: Mutex<BTreeSet<usize>> = Mutex::new(BTreeSet::new());
 /// itself. The connection's type does not show that, so the stores register their connections by address.
 pub(crate) fn is_store_transaction<C: ?Sized>(connection: &C) -> bool {
     lock(&ADDRESSES).contains(&std::ptr::from_ref(connection).addr())
+}
+
+/// Implements `StoreTransaction::lend` for a transaction that dereferences to its connection.
+pub(crate) fn lend<T>(transaction: &mut T, wanted: TypeId) -> Option<&mut (dyn Any + Send)>
+where
+    T: DerefMut<Target: Any + Send + Sized> + Any + Send,
+{
+    if wanted == TypeId::of::<T>() {
+        return Some(transaction);
+    }
+    if wanted == TypeId::of::<T::Target>() {
+        return Some(&mut **transaction);
+    }
+    None
 }
 
 /// Wraps a transaction that a store has opened, and registers its connection's address until it is dropped.

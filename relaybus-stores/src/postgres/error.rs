@@ -68,15 +68,6 @@ pub(super) fn ends_connection(code: &str) -> bool {
     (code.starts_with("57") && code != "57014") || code.starts_with("08")
 }
 
-/// Classifies an error that a handler returned as a fault of the database, or returns `None` if the handler is
-/// responsible. `is_read_only` is whether the server is known to reject all writes.
-pub(super) fn fault_in(error: &sqlx::Error, is_read_only: bool) -> Option<StoreFault> {
-    if is_connection_lost(error) || matches!(error, sqlx::Error::PoolTimedOut) {
-        return Some(StoreFault::Broken);
-    }
-    fault_of_code(&sqlstate(error)?, is_read_only)
-}
-
 /// Returns the SQLSTATE of `cause`, which is one error in the `source` chain of a handler's error, or `08006` if the
 /// connection failed or was not available.
 ///
@@ -110,7 +101,12 @@ pub(super) fn fault_of_code(code: &str, is_read_only: bool) -> Option<StoreFault
 
 /// Whether the store's transaction was rolled back because of a deadlock or a serialization failure.
 pub(super) fn is_conflict(error: &Error) -> bool {
-    cause(error).is_some_and(|error| fault_in(error, false) == Some(StoreFault::Conflict))
+    cause(error).is_some_and(is_conflict_code)
+}
+
+/// Whether the server reported a serialization failure or a deadlock.
+pub(super) fn is_conflict_code(error: &sqlx::Error) -> bool {
+    sqlstate(error).is_some_and(|code| matches!(&*code, "40001" | "40P01"))
 }
 
 /// Whether the error suggests that a schema change has invalidated a prepared statement. Preparing the statement again,

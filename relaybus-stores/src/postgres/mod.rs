@@ -300,8 +300,6 @@ use crate::precompile::{outlined, precompile};
 use append::Publisher;
 use background::AbortOnDrop;
 use connection::Connections;
-use connection::login::CurrentOptions;
-use connection::pooler::ServerLink;
 use db::Db;
 use dispatch::Sessions;
 use dispatch::settle::complete::complete_and_commit;
@@ -418,28 +416,10 @@ impl PostgresStore {
     fn open(options: PostgresStoreBuilder) -> Result<Self> {
         let names = Arc::new(options.names());
         let sql = Arc::new(Statements::new(&names, options.history));
-        let link = Arc::new(ServerLink::new(options.prepared));
-        let (pool, owns_pool) = options.pool(&link)?;
-        let login = CurrentOptions::of_pool(&pool);
-        let internal_pool = options.internal_pool(&link, login.options());
-        let connections = Arc::new(Connections::new(
-            link.clone(),
-            pool,
-            owns_pool,
-            login.clone(),
-            internal_pool,
-            options.listen_url.is_some(),
-        ));
-        let wakeups = Arc::new(Wakeups::new(
-            names.channel(),
-            login,
-            options.wake_up,
-            options.listen_options()?,
-            link,
-            sql.lock_key.clone(),
-        ));
+        let connections = Arc::new(Connections::new(&options)?);
+        let wakeups = Arc::new(Wakeups::new(&options, &connections, sql.lock_key.clone())?);
         let schema = Arc::new(Schema::new(
-            options.schema_options(),
+            options.clone(),
             names.clone(),
             sql.clone(),
             connections.clone(),

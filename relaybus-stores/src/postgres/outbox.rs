@@ -89,10 +89,11 @@ impl StoreSession for OpenSession {
         })
     }
 
-    fn close(self: Box<Self>, now: Timestamp) -> Answer<'static, ()> {
+    fn close(mut self: Box<Self>, now: Timestamp) -> Answer<'static, ()> {
         Box::pin(async move {
-            let closed = self.store.sessions.close_session(self.session, now).await;
-            closed.map_err(|error| with_address(error, self.store.db.connections.address()))
+            let Self { session, store } = &mut *self;
+            let closed = store.sessions.end_session(session, now).await;
+            closed.map_err(|error| with_address(error, store.db.connections.address()))
         })
     }
 }

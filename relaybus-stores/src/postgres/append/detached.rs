@@ -255,10 +255,8 @@ impl Publisher {
             let mut connection = acquired.map_err(|error| store_error(STORING, error))?;
             let names = self.stored_ids_of(&events, None).await?;
             let rows = Row::all(batch, &names);
-            match self
-                .insert_rows(&mut PgHandle::pooled(&mut connection), &rows, fresh)
-                .await
-            {
+            let mut handle = PgHandle(Kind::Detached(&mut connection.connection));
+            match self.insert_rows(&mut handle, &rows, fresh).await {
                 Ok(stored) if stored.len() == rows.len() => {
                     self.db.wakeups.committed(&targets_of(&rows));
                     return Ok(Sent::Stored);

@@ -46,7 +46,7 @@ use self::rows::{Numbers, Row, StoredIds};
 use self::shared_connections::SharedConnections;
 use super::db::Db;
 use super::encoding::limits::check;
-use super::transaction::{Transactions, unusable};
+use super::transaction::Transactions;
 use crate::postgres::connection::handle::{PgColumn, PgHandle, number};
 use crate::postgres::connection::values::{PgValue, Values};
 use crate::postgres::encoding::args::encode_id;
@@ -98,11 +98,7 @@ impl Publisher {
         let Some(first) = batch.events.first() else {
             return Ok(Appended::default());
         };
-        if let Some(state) = handle.state()
-            && std::mem::replace(&mut state.call_in_progress, true)
-        {
-            return Err(unusable());
-        }
+        handle.begin_call()?;
         let stored = self.store_and_notify(&mut handle, batch, first).await;
         if let Some(state) = handle.state() {
             state.call_in_progress = false;

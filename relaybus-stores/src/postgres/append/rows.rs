@@ -10,7 +10,7 @@ use smallvec::SmallVec;
 use super::atomicity::Required;
 use super::key_locks::KeyLocks;
 use crate::postgres::connection::values::{PgValue, Values};
-use crate::postgres::encoding::args::{encode_id, key_hash, key_lock_id};
+use crate::postgres::encoding::args::{encode_id, int, key_hash, key_lock_id};
 use crate::waking::WakeTargets;
 
 /// The advisory lock numbers of a batch's ordering keys, sorted and without duplicates.
@@ -349,9 +349,9 @@ fn handlers_of(rows: &[Row<'_>]) -> (Handlers, Vec<i16>) {
     }
     let mut last = 0;
     for row in rows {
-        handlers.firsts.push(position(last + 1));
+        handlers.firsts.push(int(last + 1));
         last += row.handlers.len();
-        handlers.lasts.push(position(last));
+        handlers.lasts.push(int(last));
     }
     (handlers, Vec::new())
 }
@@ -388,7 +388,7 @@ impl<'e> Deliveries<'e> {
                 all.ids.push(Some(Cow::Borrowed(row.id)));
                 all.lanes.push(lane);
                 all.keys.push(key);
-                all.positions.push(position(at + 1));
+                all.positions.push(int(at + 1));
                 if has_sizes {
                     all.sizes.push(row.size());
                 }
@@ -399,10 +399,6 @@ impl<'e> Deliveries<'e> {
         }
         all
     }
-}
-
-fn position(at: usize) -> i32 {
-    i32::try_from(at).unwrap_or(i32::MAX)
 }
 
 /// The result of an append that inserted every event of the batch.

@@ -27,7 +27,6 @@ use crate::postgres::connection::values::{PgValue, Values};
 use crate::postgres::encoding::args::Time;
 use crate::postgres::encoding::decode::each_row;
 use crate::postgres::encoding::limits::check;
-use crate::postgres::transaction::unusable;
 use crate::statements::Statement;
 use crate::timer_errors::require_enabled;
 
@@ -137,11 +136,7 @@ impl Publisher {
         handle: &mut PgHandle<'_>,
         mut call: Call<'_>,
     ) -> Result<Rows> {
-        if let Some(state) = handle.state()
-            && std::mem::replace(&mut state.call_in_progress, true)
-        {
-            return Err(unusable());
-        }
+        handle.begin_call()?;
         let running = async {
             let required: Required = self.require_open(handle, call.event).await?;
             call.values.push("required", PgValue::Int2(required as i16));

@@ -12,6 +12,7 @@ use tokio_postgres::types::{ToSql, Type};
 
 use super::client::{Object, Pool, PoolError, StatementCache, Transaction};
 use crate::background::timeout;
+use crate::postgres::clients::call::Call;
 use crate::postgres::clients::pool::{
     BEGIN_TIMEOUT, ClientResult, PgClientPool, get_from, unanswered,
 };
@@ -19,7 +20,7 @@ use crate::postgres::clients::tokio_postgres::{
     Parameter, failed, parameter, read, run_unprepared, send_ahead, sqlstate,
 };
 use crate::postgres::connection::checkout::Checkout;
-use crate::postgres::{PgAnswer, PgClientError, PgColumn, PgValue, PostgreSql};
+use crate::postgres::{PgAnswer, PgClientError, PostgreSql};
 
 /// A deadpool connection with an open transaction of the bus. It dereferences to the pooled client, so you can call
 /// `execute`, `query` and `prepare_cached` on it.
@@ -71,28 +72,23 @@ adapter!(
 );
 adapter!(DeadpoolTransaction, run, |_| true);
 
-async fn run(
-    transaction: &mut impl Caching,
-    statement: &str,
-    values: &[PgValue<'_>],
-    columns: &[PgColumn],
-    prepared: bool,
-) -> ClientResult<PgAnswer> {
+async fn run(transaction: &mut impl Caching, call: Call<'_>) -> ClientResult<PgAnswer> {
     let (client, cache) = transaction.parts();
-    if !prepared {
-        let answer = run_unprepared(client, statement, values, columns).await;
+    if !call.prepared {
+        let answer = run_unprepared(client, call).await;
         return answer.map_err(failed);
     }
-    let (owned, types): (Vec<Parameter<'_>>, Vec<Type>) = values.iter().map(parameter).unzip();
+    let (owned, types): (Vec<Parameter<'_>>, Vec<Type>) = call.values.iter().map(parameter).unzip();
     let parameters: Vec<&(dyn ToSql + Sync)> = owned.iter().map(|value| &**value as _).collect();
-    let statement = cache.prepare_typed(client, statement, &types).await;
+    let statement = cache.prepare_typed(client, call.statement, &types).await;
     let statement = statement.map_err(failed)?;
-    if columns.is_empty() {
+    if call.columns.is_empty() {
         let affected = client.execute(&statement, &parameters).await;
         return affected.map(PgAnswer::affecting).map_err(failed);
     }
     let rows = client.query(&statement, &parameters).await;
-    rows.and_then(|rows| read(&rows, columns)).map_err(failed)
+    rows.and_then(|rows| read(&rows, call.columns))
+        .map_err(failed)
 }
 
 impl PgClientPool for Pool {

@@ -17,8 +17,9 @@ use super::diesel_query::{Sql, UntypedRow, answer, depth, failed, require_outerm
 use super::diesel_sqlstate::sqlstate;
 use super::pool::{BEGIN_TIMEOUT, ClientResult, PgClientPool, get_from, unanswered};
 use crate::background::timeout;
+use crate::postgres::clients::call::Call;
 use crate::postgres::connection::checkout::Checkout;
-use crate::postgres::{PgAnswer, PgClientError, PgColumn, PgHandle, PgValue, PostgreSql};
+use crate::postgres::{PgAnswer, PgClientError, PgHandle, PostgreSql};
 
 adapter!(AsyncPgConnection, run, |connection| depth_of(connection)
     > 0);
@@ -46,21 +47,18 @@ fn was_cancelled(connection: &mut AsyncPgConnection) -> bool {
     is_broken
 }
 
-async fn run(
-    connection: &mut AsyncPgConnection,
-    statement: &str,
-    values: &[PgValue<'_>],
-    columns: &[PgColumn],
-    prepared: bool,
-) -> ClientResult<PgAnswer> {
-    if values.is_empty() && columns.is_empty() {
+async fn run(connection: &mut AsyncPgConnection, call: Call<'_>) -> ClientResult<PgAnswer> {
+    if call.values.is_empty() && call.columns.is_empty() {
         // Use the simple query protocol, which takes one message. Outside a transaction, a pooler could send the
         // messages of an extended query to different server sessions.
-        connection.batch_execute(statement).await.map_err(failed)?;
+        connection
+            .batch_execute(call.statement)
+            .await
+            .map_err(failed)?;
         return Ok(PgAnswer::default());
     }
-    let sql = Sql::new(statement, values, prepared);
-    if columns.is_empty() {
+    let sql = Sql::new(call);
+    if call.columns.is_empty() {
         let affected: usize = ExecuteDsl::execute(sql, connection).await.map_err(failed)?;
         return Ok(PgAnswer::affecting(affected as u64));
     }
@@ -70,7 +68,7 @@ async fn run(
         .await
         .map_err(failed)?;
     let rows: Vec<UntypedRow> = rows.try_collect().await.map_err(failed)?;
-    answer(&rows, columns).map_err(failed)
+    answer(&rows, call.columns).map_err(failed)
 }
 
 fn not_connected(error: PoolError) -> PgClientError {

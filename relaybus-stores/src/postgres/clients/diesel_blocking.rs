@@ -15,7 +15,8 @@ use super::diesel_query::{Sql, answer, depth, failed, require_outermost, unfinis
 use super::diesel_sqlstate::sqlstate;
 use super::pool::{ClientResult, PgClientPool};
 use crate::background::{blocking, detach};
-use crate::postgres::{PgAnswer, PgClientError, PgColumn, PgHandle, PgValue, PostgreSql};
+use crate::postgres::clients::call::Call;
+use crate::postgres::{PgAnswer, PgClientError, PgColumn, PgHandle, PostgreSql};
 
 type Pooled = PooledConnection<ConnectionManager<PgConnection>>;
 
@@ -109,24 +110,15 @@ fn send(connection: &mut PgConnection, sql: Sql, columns: &[PgColumn]) -> QueryR
 }
 
 /// Runs a statement synchronously, which blocks the thread that polls this future.
-async fn run_here(
-    connection: &mut PgConnection,
-    statement: &str,
-    values: &[PgValue<'_>],
-    columns: &[PgColumn],
-    prepared: bool,
-) -> ClientResult<PgAnswer> {
-    send(connection, Sql::new(statement, values, prepared), columns).map_err(failed)
+async fn run_here(connection: &mut PgConnection, call: Call<'_>) -> ClientResult<PgAnswer> {
+    send(connection, Sql::new(call), call.columns).map_err(failed)
 }
 
 async fn run_elsewhere(
     transaction: &mut DieselTransaction,
-    statement: &str,
-    values: &[PgValue<'_>],
-    columns: &[PgColumn],
-    prepared: bool,
+    call: Call<'_>,
 ) -> ClientResult<PgAnswer> {
-    let (sql, columns) = (Sql::new(statement, values, prepared), columns.to_vec());
+    let (sql, columns) = (Sql::new(call), call.columns.to_vec());
     let sent = transaction.run(move |connection| send(connection, sql, &columns));
     sent.await.map_err(failed)
 }

@@ -15,6 +15,7 @@ use relaybus::clock::Timestamp;
 
 use super::diesel_sqlstate::sqlstate;
 use super::pool::ClientResult;
+use crate::postgres::clients::call::Call;
 use crate::postgres::encoding::args::Time;
 use crate::postgres::{PgAnswer, PgClientError, PgColumn, PgValue};
 
@@ -32,11 +33,11 @@ pub(super) struct Sql {
 }
 
 impl Sql {
-    pub(super) fn new(text: &str, values: &[PgValue<'_>], prepared: bool) -> Self {
+    pub(super) fn new(call: Call<'_>) -> Self {
         Self {
-            text: text.to_owned(),
-            parameters: values.iter().map(parameter).collect(),
-            prepared,
+            text: call.statement.to_owned(),
+            parameters: call.values.iter().map(parameter).collect(),
+            prepared: call.prepared,
         }
     }
 }

@@ -76,19 +76,21 @@ macro_rules! adapter {
             fn query<'a>(
                 &'a mut self,
                 statement: &'a str,
-                values: &'a [PgValue<'a>],
-                columns: &'a [PgColumn],
+                values: &'a [crate::postgres::PgValue<'a>],
+                columns: &'a [crate::postgres::PgColumn],
             ) -> futures_util::future::BoxFuture<'a, ClientResult<PgAnswer>> {
-                Box::pin($run(self, statement, values, columns, true))
+                let call = Call { statement, values, columns, prepared: true };
+                Box::pin($run(self, call))
             }
 
             fn query_unprepared<'a>(
                 &'a mut self,
                 statement: &'a str,
-                values: &'a [PgValue<'a>],
-                columns: &'a [PgColumn],
+                values: &'a [crate::postgres::PgValue<'a>],
+                columns: &'a [crate::postgres::PgColumn],
             ) -> futures_util::future::BoxFuture<'a, ClientResult<PgAnswer>> {
-                Box::pin($run(self, statement, values, columns, false))
+                let call = Call { statement, values, columns, prepared: false };
+                Box::pin($run(self, call))
             }
 
             fn knows_transaction_is_open(&mut self) -> bool {
@@ -120,6 +122,7 @@ macro_rules! precompile_pool {
     };
 }
 
+mod call;
 #[cfg(feature = "deadpool-postgres-0_14")]
 pub mod deadpool_0_14;
 #[cfg(feature = "deadpool-postgres-0_15")]

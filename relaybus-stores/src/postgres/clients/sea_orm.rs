@@ -13,6 +13,7 @@ use super::client::{
     QueryResult, RuntimeErr, Statement, TransactionTrait, Value,
 };
 use super::{execute, is_postgres, query_all, sqlstate};
+use crate::postgres::clients::call::Call;
 use crate::postgres::clients::pool::{ClientResult, PgClientPool};
 use crate::postgres::connection::handle::read_answer;
 use crate::postgres::connection::stale::close_idle;
@@ -25,30 +26,24 @@ adapter!(&DatabaseTransaction, run, |_| true);
 
 impl Lends<DatabaseTransaction> for PostgreSql {}
 
-async fn run(
-    transaction: &DatabaseTransaction,
-    statement: &str,
-    values: &[PgValue<'_>],
-    columns: &[PgColumn],
-    _prepared: bool,
-) -> ClientResult<PgAnswer> {
+async fn run(transaction: &DatabaseTransaction, call: Call<'_>) -> ClientResult<PgAnswer> {
     if transaction.get_database_backend() != DbBackend::Postgres {
         return Err(not_postgres());
     }
-    if values.is_empty() && columns.is_empty() {
+    if call.values.is_empty() && call.columns.is_empty() {
         // Use the simple query protocol, which takes one message. Outside a transaction, a pooler could send the
         // messages of an extended query to different server sessions.
-        let done = transaction.execute_unprepared(statement).await;
+        let done = transaction.execute_unprepared(call.statement).await;
         return Ok(PgAnswer::affecting(done.map_err(failed)?.rows_affected()));
     }
-    let values = values.iter().map(value);
-    let statement = Statement::from_sql_and_values(DbBackend::Postgres, statement, values);
-    if columns.is_empty() {
+    let values = call.values.iter().map(value);
+    let statement = Statement::from_sql_and_values(DbBackend::Postgres, call.statement, values);
+    if call.columns.is_empty() {
         let done = execute(transaction, statement).await.map_err(failed)?;
         return Ok(PgAnswer::affecting(done.rows_affected()));
     }
     let rows: Vec<QueryResult> = query_all(transaction, statement).await.map_err(failed)?;
-    read_answer!(&rows, columns, try_get_by).map_err(failed)
+    read_answer!(&rows, call.columns, try_get_by).map_err(failed)
 }
 
 fn value(value: &PgValue<'_>) -> Value {

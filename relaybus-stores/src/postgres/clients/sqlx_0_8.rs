@@ -21,6 +21,7 @@ use sqlx_postgres_0_8::{
 
 use super::pool::{BEGIN_TIMEOUT, ClientResult, PgClientPool, unanswered};
 use crate::background::{detach, timeout};
+use crate::postgres::clients::call::Call;
 use crate::postgres::connection::checkout::Checkout;
 use crate::postgres::connection::handle::read_answer;
 use crate::postgres::connection::stale::close_idle;
@@ -44,27 +45,21 @@ impl HandleOf<PostgreSql> for PoolConnection<Postgres> {
     }
 }
 
-async fn run(
-    connection: &mut PgConnection,
-    statement: &str,
-    values: &[PgValue<'_>],
-    columns: &[PgColumn],
-    prepared: bool,
-) -> ClientResult<PgAnswer> {
-    if values.is_empty() && columns.is_empty() {
+async fn run(connection: &mut PgConnection, call: Call<'_>) -> ClientResult<PgAnswer> {
+    if call.values.is_empty() && call.columns.is_empty() {
         // Use the simple query protocol, which takes one message. Outside a transaction, a pooler could send the
         // messages of an extended query to different server sessions.
-        let done = connection.execute(statement).await.map_err(failed)?;
+        let done = connection.execute(call.statement).await.map_err(failed)?;
         return Ok(PgAnswer::affecting(done.rows_affected()));
     }
-    let query = values.iter().fold(query(statement), bind);
-    let query = query.persistent(prepared);
-    if columns.is_empty() {
+    let query = call.values.iter().fold(query(call.statement), bind);
+    let query = query.persistent(call.prepared);
+    if call.columns.is_empty() {
         let done = connection.execute(query).await.map_err(failed)?;
         return Ok(PgAnswer::affecting(done.rows_affected()));
     }
     let rows: Vec<PgRow> = connection.fetch_all(query).await.map_err(failed)?;
-    read_answer!(&rows, columns, try_get).map_err(failed)
+    read_answer!(&rows, call.columns, try_get).map_err(failed)
 }
 
 fn bind<'q>(

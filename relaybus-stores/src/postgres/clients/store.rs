@@ -16,12 +16,12 @@ use relaybus::store::{
     TypeRef,
 };
 use sqlx::Row;
+use sqlx::postgres::PgRow;
 
 use super::pool::{PgClientPool, unanswered};
 use super::transaction::ClientTransaction;
 use crate::postgres::connection::handle::{PgClient, RunError};
 use crate::postgres::dispatch::settle::complete::complete_and_commit;
-use crate::postgres::encoding::decode::each_row;
 use crate::postgres::error::sqlstate_of_cause;
 use crate::postgres::schema::search_path::RESOLVED_TABLES;
 use crate::postgres::transaction::commit::{Commits, may_complete};
@@ -103,15 +103,9 @@ impl<P: PgClientPool> Client<P> {
     async fn require_same_database(&self) -> Result<()> {
         const CHECKING: &str = "check the pool that was passed to `transactions_on`";
         let identity = &self.store.db.sql.database_identity;
-        let rows = self
-            .store
-            .db
-            .connections
-            .fetch_with_retry(CHECKING, identity)
-            .await?;
-        let ours: Vec<_> = each_row(CHECKING, &rows, |row| {
-            Ok(vec![PgValue::owned_text(row.try_get(0)?)])
-        })?;
+        let read = |row: &PgRow| Ok(vec![PgValue::owned_text(row.try_get(0)?)]);
+        let ours = (self.store.db.connections).fetch_with_retry(CHECKING, identity, read);
+        let ours: Vec<Vec<PgValue<'_>>> = ours.await?;
         let mut theirs = self.begin(&TransactionOptions::default()).await?;
         let (watchdog, origin) = theirs.state().watchdog();
         let connection: &mut P::Handle = theirs.connection();

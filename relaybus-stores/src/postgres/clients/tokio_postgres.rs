@@ -9,6 +9,7 @@ use tokio_postgres::types::{IsNull, ToSql, Type, to_sql_checked};
 use tokio_postgres::{Client, Error, Row, Transaction};
 
 use super::pool::ClientResult;
+use crate::postgres::clients::call::Call;
 use crate::postgres::connection::handle::read_answer;
 use crate::postgres::encoding::args::Time;
 use crate::postgres::{PgAnswer, PgClientError, PgColumn, PgValue};
@@ -29,33 +30,23 @@ pub(super) fn send_ahead(client: &Client, statement: &str) -> bool {
     true
 }
 
-async fn run(
-    transaction: &mut Transaction<'_>,
-    statement: &str,
-    values: &[PgValue<'_>],
-    columns: &[PgColumn],
-    _prepared: bool,
-) -> ClientResult<PgAnswer> {
-    let answer = run_unprepared(transaction.client(), statement, values, columns).await;
+async fn run(transaction: &mut Transaction<'_>, call: Call<'_>) -> ClientResult<PgAnswer> {
+    let answer = run_unprepared(transaction.client(), call).await;
     answer.map_err(failed)
 }
 
-pub(super) async fn run_unprepared(
-    client: &Client,
-    statement: &str,
-    values: &[PgValue<'_>],
-    columns: &[PgColumn],
-) -> Result<PgAnswer, Error> {
-    let owned: Vec<(Parameter<'_>, Type)> = values.iter().map(parameter).collect();
+pub(super) async fn run_unprepared(client: &Client, call: Call<'_>) -> Result<PgAnswer, Error> {
+    let owned: Vec<(Parameter<'_>, Type)> = call.values.iter().map(parameter).collect();
     let parameters: Vec<(&(dyn ToSql + Sync), Type)> = owned
         .iter()
         .map(|(value, kind)| (&**value as _, kind.clone()))
         .collect();
-    if columns.is_empty() {
-        let affected: u64 = client.execute_typed(statement, &parameters).await?;
+    if call.columns.is_empty() {
+        let affected: u64 = client.execute_typed(call.statement, &parameters).await?;
         return Ok(PgAnswer::affecting(affected));
     }
-    read(&client.query_typed(statement, &parameters).await?, columns)
+    let rows: Vec<Row> = client.query_typed(call.statement, &parameters).await?;
+    read(&rows, call.columns)
 }
 
 pub(super) type Parameter<'a> = Box<dyn ToSql + Sync + Send + 'a>;

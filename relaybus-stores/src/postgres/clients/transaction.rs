@@ -178,13 +178,7 @@ impl<P: PgClientPool> StoreTransaction for ClientTransaction<P> {
     }
 
     fn lend(&mut self, wanted: TypeId) -> Option<&mut (dyn Any + Send)> {
-        if wanted == TypeId::of::<Self>() {
-            return Some(self);
-        }
-        if wanted == TypeId::of::<P::Handle>() {
-            return Some(self.connection());
-        }
-        None
+        crate::lent::lend(self, wanted)
     }
 
     fn __until_lost(&self) -> Option<BoxFuture<'static, Error>> {

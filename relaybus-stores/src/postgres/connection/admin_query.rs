@@ -65,17 +65,13 @@ impl<'a> AdminQuery<'a> {
         let permit = acquire_permit(&store.admin_query_permits, self.what).await?;
         let millis: u128 = self.limit.as_millis();
         let settings = format!("SET LOCAL statement_timeout = {millis}; {BY_INDEXES}");
-        let mut connection = store.internal(self.what).await?;
+        let connection = store.internal(self.what).await?;
         let query = query(self.statement, self.binds).persistent(false);
         let client_timeout = self.limit + SERVER_TIMEOUT;
         let ended = run_to_completion(async move {
             // The task holds the permit for as long as the query runs, even if the caller has been cancelled.
             let _permit = permit;
-            let running = async {
-                connection.begin(&settings).await?;
-                let rows = connection.run(|on| query.fetch_all(on)).await?;
-                connection.commit().await.map(|()| rows)
-            };
+            let running = connection.fetch_in_transaction(&settings, query);
             within(client_timeout, running).await
         });
         let result = ended.await.ok_or_else(|| store.failed(self.what, None))?;

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use futures_util::future::BoxFuture;
-use relaybus::store::{Family, HandleOf, StoreFault};
+use relaybus::store::{Family, HandleOf};
 use relaybus::{BoxError, Error, Result};
 use sqlx::Postgres;
 use sqlx::pool::PoolConnection;
@@ -251,6 +251,16 @@ impl PgHandle<'_> {
             Kind::AppSqlx(_) | Kind::Detached(_) | Kind::AppClient(_) => None,
         }
     }
+
+    /// Marks a call on the store's own transaction as in progress. Fails if an earlier call was dropped unfinished.
+    pub(crate) fn begin_call(&mut self) -> Result<()> {
+        let mark =
+            |state: &mut TransactionState| std::mem::replace(&mut state.call_in_progress, true);
+        match self.state().is_some_and(mark) {
+            true => Err(unusable()),
+            false => Ok(()),
+        }
+    }
 }
 
 /// The error of a statement that ran through a [`PgHandle`], from sqlx or from another client.
@@ -288,7 +298,7 @@ impl RunError {
     }
 
     pub(crate) fn is_conflict(&self) -> bool {
-        matches!(self, Self::Sqlx(error) if error::fault_in(error, false) == Some(StoreFault::Conflict))
+        matches!(self, Self::Sqlx(error) if error::is_conflict_code(error))
     }
 
     pub(crate) fn is_lock_timeout(&self) -> bool {
@@ -371,4 +381,11 @@ pub(crate) fn number(value: Option<&PgValue<'_>>) -> Result<i64> {
             None,
         )),
     }
+}
+
+pub(crate) fn unusable() -> Error {
+    Error::store(
+        "the transaction was rolled back, because a call on it was dropped before it finished: await every call on the transaction",
+        None,
+    )
 }

@@ -5,17 +5,12 @@ use std::pin::pin;
 use sqlx::{AssertSqlSafe, Executor, Row};
 
 use super::handle::{Kind, PgAnswer, PgColumn, PgHandle, RunError, read_answer};
-use super::pooled::Pooled;
 use super::pooler::ServerLink;
 use super::silence::{Origin, upload_time};
 use super::values::{PgValue, Values};
 use crate::statements::Statement;
 
-impl<'c> PgHandle<'c> {
-    pub(crate) fn pooled(pooled: &'c mut Pooled) -> Self {
-        Self(Kind::Detached(&mut pooled.connection))
-    }
-
+impl PgHandle<'_> {
     /// Runs one of the store's statements, which is prepared if the store uses prepared statements.
     pub(crate) async fn run(
         &mut self,

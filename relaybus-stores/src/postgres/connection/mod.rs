@@ -37,6 +37,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use relaybus::Result;
 use sqlx::PgPool;
 use tokio::sync::Semaphore;
 
@@ -47,6 +48,7 @@ use self::read_only::replace;
 use self::second_connection::WaitingSince;
 use super::background::{AbortOnDrop, spawn};
 use super::error::address_of;
+use super::options::{PostgresStoreBuilder, own_pool};
 
 /// How long a call waits for a free connection.
 pub(super) const CONNECTION_WAIT: Duration = Duration::from_secs(10);
@@ -82,30 +84,30 @@ pub(crate) struct Connections {
 }
 
 impl Connections {
-    pub(crate) fn new(
-        link: Arc<ServerLink>,
-        pool: PgPool,
-        owns_pool: bool,
-        login: CurrentOptions,
-        internal_pool: PgPool,
-        has_listen_url: bool,
-    ) -> Self {
+    pub(crate) fn new(options: &PostgresStoreBuilder) -> Result<Self> {
+        let link = Arc::new(ServerLink::new(options.prepared));
+        let (pool, owns_pool) = options.pool(&link)?;
+        let login = CurrentOptions::of_pool(&pool);
+        // The tables refer to handlers by numbers, which the store caches. Each new connection of the main pool
+        // invalidates that cache, because the database may have been restored from a backup, and events must not be
+        // stored with outdated numbers. The internal pool stores no events, so its connections leave the cache alone.
+        let internal_pool = own_pool(INTERNAL_CONNECTIONS, login.options(), &link, |_| {});
         let pools = vec![pool.clone(), internal_pool.clone()];
         let replacing = replace(Arc::clone(&link), pools, login.clone());
-        Self {
+        Ok(Self {
             _replacing: spawn(replacing),
             _trimming: spawn(trim(internal_pool.clone())),
             admin_query_permits: Arc::new(Semaphore::new(INTERNAL_CONNECTIONS as usize / 2)),
             address: address_of(&login.options()),
             waiting_since: WaitingSince::default(),
             is_pool_lent: AtomicBool::new(false),
-            has_listen_url,
+            has_listen_url: options.listen_url.is_some(),
             pool,
             owns_pool,
             login,
             internal_pool,
             link,
-        }
+        })
     }
 
     pub(crate) fn pool(&self) -> &PgPool {

@@ -21,6 +21,7 @@ use super::pooler::{SessionFeatures, adapt_options};
 use super::{CHECK_CLIENT, Connections, INTERNAL_CONNECTIONS};
 use crate::postgres::background::{SERVER_TIMEOUT, run_to_completion, sleep, timeout};
 use crate::postgres::encoding::args::{Binds, query};
+use crate::postgres::encoding::decode::each_row;
 use crate::postgres::error::{is_connection_lost, is_stale_plan, store_error, with_address};
 use crate::statements::Statement;
 
@@ -173,12 +174,8 @@ impl Connections {
             return rows.await.map_err(Some);
         }
         let query = query(statement, binds).persistent(features.prepared);
-        let mut connection = self.acquire_internal().await?;
-        let ended = run_to_completion(async move {
-            connection.begin("").await?;
-            let rows = connection.run(|on| query.fetch_all(on)).await?;
-            connection.commit().await.map(|()| rows)
-        });
+        let connection = self.acquire_internal().await?;
+        let ended = run_to_completion(connection.fetch_in_transaction("", query));
         ended.await.ok_or(None)?.map_err(Some)
     }
 
@@ -193,21 +190,24 @@ impl Connections {
         store_error(what, error)
     }
 
-    /// Runs a read-only statement and returns its rows. If an idle connection turns out to be dead, it retries on
-    /// another.
-    pub(crate) async fn fetch_with_retry(
+    /// Runs a read-only statement and decodes its rows with `read`. If an idle connection turns out to be dead, it
+    /// retries on another.
+    pub(crate) async fn fetch_with_retry<T>(
         &self,
         what: &str,
         statement: &Statement,
-    ) -> Result<Vec<PgRow>> {
+        read: impl Fn(&PgRow) -> sqlx::Result<T>,
+    ) -> Result<Vec<T>> {
         self.ready_internal_pool().await?;
         for _ in 0..INTERNAL_CONNECTIONS {
             match self.try_fetch(statement, Binds::default()).await {
                 Err(Some(error)) if is_connection_lost(&error) => {}
-                result => return result.map_err(|error| self.failed(what, error)),
+                Err(error) => return Err(self.failed(what, error)),
+                Ok(rows) => return each_row(what, &rows, read),
             }
         }
-        self.fetch(what, statement, Binds::default()).await
+        let rows = self.fetch(what, statement, Binds::default()).await?;
+        each_row(what, &rows, read)
     }
 
     /// Returns the `SET` statements that make the server notice a lost client, each preceded by a semicolon. `scope` is

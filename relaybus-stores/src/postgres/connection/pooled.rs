@@ -4,7 +4,8 @@ use std::pin::pin;
 use std::sync::Arc;
 
 use sqlx::pool::PoolConnection;
-use sqlx::postgres::{PgConnection, PgPool, PgRow};
+use sqlx::postgres::{PgArguments, PgConnection, PgPool, PgRow};
+use sqlx::query::Query;
 use sqlx::{AssertSqlSafe, Postgres};
 
 use super::silence::{Origin, PING_TIMEOUT, Watchdog};
@@ -71,6 +72,23 @@ impl Pooled {
         self.send(&format!("{BEGIN_INTERNAL}; {settings}"))
             .await
             .map(drop)
+    }
+
+    /// Begins a transaction that holds the advisory lock with these two keys, and waits for that lock.
+    pub(crate) async fn begin_locked(&mut self, class: i32, key: i32) -> sqlx::Result<()> {
+        let lock: String = format!("SELECT pg_advisory_xact_lock({class}, {key})");
+        self.begin(&lock).await
+    }
+
+    /// Runs `query` in a transaction of its own, which begins with `settings`, and returns its rows.
+    pub(crate) async fn fetch_in_transaction(
+        mut self,
+        settings: &str,
+        query: Query<'static, Postgres, PgArguments>,
+    ) -> sqlx::Result<Vec<PgRow>> {
+        self.begin(settings).await?;
+        let rows = self.run(|on| query.fetch_all(on)).await?;
+        self.commit().await.map(|()| rows)
     }
 
     pub(crate) async fn commit(mut self) -> sqlx::Result<()> {

@@ -15,6 +15,7 @@ use std::time::{Duration, Instant};
 use sqlx::postgres::{PgConnectOptions, PgConnection, PgRow};
 use sqlx::{AssertSqlSafe, ConnectOptions, Connection, Row};
 
+use super::Connections;
 use super::login::CurrentOptions;
 use super::pooler::{ServerLink, adapt_options};
 use super::timeline::{Timeline, WAL_FILE, is_denial};
@@ -69,17 +70,13 @@ enum Fence {
 }
 
 impl SessionConnection {
-    pub(crate) fn new(
-        login: CurrentOptions,
-        statement_timeout: Duration,
-        link: Arc<ServerLink>,
-    ) -> Self {
+    pub(crate) fn new(connections: &Connections, statement_timeout: Duration) -> Self {
         Self {
-            login,
+            login: connections.login().clone(),
             connection: None,
             used_at: instant(),
             statement_timeout,
-            link,
+            link: Arc::clone(connections.link()),
             in_transaction: false,
             is_new: false,
             fence: Fence::Any,

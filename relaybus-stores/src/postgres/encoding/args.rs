@@ -3,6 +3,7 @@
 use std::fmt;
 
 use relaybus::clock::Timestamp;
+use relaybus::event::EventId;
 use sqlx::encode::IsNull;
 use sqlx::error::BoxDynError;
 use sqlx::postgres::types::Oid;
@@ -259,6 +260,19 @@ pub(crate) fn clock_number() -> i32 {
 /// matches no row.
 pub(crate) fn claims_column(claims: i64) -> i32 {
     i32::try_from(claims).unwrap_or(-1)
+}
+
+/// Returns the stored form of each id.
+pub(crate) fn encode_ids<'a>(ids: impl Iterator<Item = &'a EventId>) -> Vec<Vec<u8>> {
+    ids.map(|id| encode_id(id.as_str())).collect()
+}
+
+pub(crate) fn int(number: usize) -> i32 {
+    i32::try_from(number).unwrap_or(i32::MAX)
+}
+
+pub(crate) fn bigint(number: impl TryInto<i64>) -> i64 {
+    number.try_into().unwrap_or(i64::MAX)
 }
 
 #[cfg(test)]

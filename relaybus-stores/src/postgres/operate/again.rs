@@ -16,7 +16,7 @@ use sqlx::{Row, postgres::PgRow};
 
 use super::{Operator, deliver::deliver};
 use crate::postgres::connection::session_connection::SessionConnection;
-use crate::postgres::encoding::args::{Binds, decode_id, encode_id, key_hash};
+use crate::postgres::encoding::args::{Binds, decode_id, encode_ids, key_hash};
 use crate::postgres::encoding::decode::key;
 use crate::postgres::sql::Sql;
 
@@ -35,7 +35,7 @@ pub(super) async fn deliver_again(
     now: Timestamp,
 ) -> sqlx::Result<usize> {
     let mut sought: Vec<Sought> = Vec::new();
-    let all = Binds::default().bind("ids", encoded(events.iter()));
+    let all = Binds::default().bind("ids", encode_ids(events.iter()));
     for row in connection.rows(&sql.lock_events, all).await? {
         if row.try_get::<Option<&str>, _>("headers")? != Some(ERASED_HEADERS)
             && let Some(id) = decode_id(row.try_get("id")?)
@@ -51,7 +51,7 @@ pub(super) async fn deliver_again(
             handled.push(id.event_id().clone());
         }
     }
-    let ids: Vec<Vec<u8>> = encoded(handled.iter());
+    let ids: Vec<Vec<u8>> = encode_ids(handled.iter());
     let forgotten = Binds::default().bind("handler", number).bind("ids", ids);
     connection.rows(&sql.forget_handler, forgotten).await?;
     deliver(sql, connection, &handled, number, now).await
@@ -64,15 +64,11 @@ fn binds(sought: &[Sought]) -> Binds {
     Binds::default()
         .bind(
             "events",
-            encoded(sought.iter().map(|(id, _)| id.event_id())),
+            encode_ids(sought.iter().map(|(id, _)| id.event_id())),
         )
         .bind("handlers", handlers)
         .bind("keys", keys)
         .bind("key_numbers", numbers)
-}
-
-fn encoded<'a>(ids: impl Iterator<Item = &'a EventId>) -> Vec<Vec<u8>> {
-    ids.map(|id| encode_id(id.as_str())).collect()
 }
 
 fn facts(row: &PgRow) -> sqlx::Result<DeliveryFacts> {

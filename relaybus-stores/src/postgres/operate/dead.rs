@@ -5,7 +5,7 @@ use relaybus::{Result, registry::HandlerId};
 use sqlx::Row;
 
 use super::{Operator, rows};
-use crate::postgres::encoding::args::{Binds, Time};
+use crate::postgres::encoding::args::{Binds, Time, bigint};
 use crate::postgres::encoding::decode;
 
 const COUNTING: &str = "count dead letters";
@@ -21,8 +21,8 @@ pub(super) async fn groups(
         .bind("first_kind", i32::MIN)
         .bind("last_kind", i32::MAX)
         // Read at least one dead letter per error group, because the oldest one provides the group's `first_at`.
-        .bind("counted", rows::bigint(counted.max(1)))
-        .bind("limit", rows::bigint(limit));
+        .bind("counted", bigint(counted.max(1)))
+        .bind("limit", bigint(limit));
     let query = store.query(COUNTING, &store.db.sql.dead_groups, binds);
     let groups = query.fetch(|row| {
         Ok(DeadGroup {
@@ -42,7 +42,7 @@ pub(super) async fn count(
     counting: Counting,
 ) -> Result<Count> {
     let counted = counting.limit();
-    let binds = range_binds(range, i32::MIN).bind("counted", rows::bigint(counted));
+    let binds = range_binds(range, i32::MIN).bind("counted", bigint(counted));
     let query = store
         .query(COUNTING, &store.db.sql.count_dead, binds)
         .timeout_for(counting);

@@ -6,7 +6,7 @@ use relaybus::{clock::Timestamp, event::EventId};
 use sqlx::Row;
 
 use crate::postgres::connection::session_connection::SessionConnection;
-use crate::postgres::encoding::args::{Binds, Time, decode_id, encode_id, key_hash};
+use crate::postgres::encoding::args::{Binds, Time, decode_id, encode_ids, key_hash};
 use crate::postgres::sql::Sql;
 
 /// Adds a delivery for `handler` to each of `events`, except those whose payloads are erased. Returns the number of
@@ -21,8 +21,7 @@ pub(super) async fn deliver(
     if events.is_empty() {
         return Ok(0);
     }
-    let wanted: Vec<Vec<u8>> = events.iter().map(|id| encode_id(id.as_str())).collect();
-    let found = Binds::default().bind("ids", wanted);
+    let found = Binds::default().bind("ids", encode_ids(events.iter()));
     let (mut ids, mut sequences, mut keys) = (Vec::new(), Vec::new(), Vec::new());
     let (mut lanes, mut due_times) = (Vec::new(), Vec::new());
     for row in connection.rows(&sql.lock_events, found).await? {

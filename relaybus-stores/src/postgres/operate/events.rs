@@ -11,7 +11,7 @@ use sqlx::postgres::PgRow;
 
 use super::{Operator, rows};
 use crate::ids::ranges_of;
-use crate::postgres::encoding::args::{Binds, decode_id, encode_id};
+use crate::postgres::encoding::args::{Binds, bigint, decode_id, encode_ids};
 use crate::postgres::encoding::event_columns::envelope;
 
 /// An upper bound that sorts after every stored event id.
@@ -24,11 +24,8 @@ pub(super) async fn search(
 ) -> Result<Page<StoredEvent>> {
     let (statement, binds) = match search {
         EventSearch::Ids(ids) => {
-            let ids: Vec<_> = ids.iter().map(|id| encode_id(id.as_str())).collect();
-            (
-                &store.db.sql.events_by_id,
-                Binds::default().bind("ids", ids),
-            )
+            let binds = Binds::default().bind("ids", encode_ids(ids.iter()));
+            (&store.db.sql.events_by_id, binds)
         }
         EventSearch::Prefix(prefix) => (&store.db.sql.events_between, prefix_binds(prefix)),
         EventSearch::Newest(after) => {
@@ -41,10 +38,7 @@ pub(super) async fn search(
     };
     let (limit, is_paged) = (limit.max(1), matches!(search, EventSearch::Newest(_)));
     let binds = binds
-        .bind(
-            "limit",
-            rows::bigint(limit.saturating_add(usize::from(is_paged))),
-        )
+        .bind("limit", bigint(limit.saturating_add(usize::from(is_paged))))
         .bind("largest_body", largest_body(limit));
     let found = store
         .query("read events", statement, binds)
@@ -62,9 +56,9 @@ pub(super) async fn ids_of_key(
 ) -> Result<Page<EventId>> {
     let binds = Binds::default()
         .bind("before", upper_bound(after)?)
-        .bind("window", rows::bigint(KEY_WINDOW))
+        .bind("window", bigint(KEY_WINDOW))
         .bind("key", key.as_str())
-        .bind("limit", rows::bigint(KEY_MATCHES));
+        .bind("limit", bigint(KEY_MATCHES));
     let read = |row: &PgRow| Ok((row.try_get(0)?, row.try_get(1)?, row.try_get(2)?));
     let query = store.query("scan the events of a key", &store.db.sql.ids_of_key, binds);
     let found: Vec<(Vec<u8>, bool, bool)> = query.fetch(read).await?;
@@ -110,7 +104,7 @@ fn prefix_binds(prefix: &str) -> Binds {
         .bind("firsts", firsts)
         .bind("lasts", lasts)
         .bind("uuids", uuids)
-        .bind("counted", rows::bigint(COUNTED))
+        .bind("counted", bigint(COUNTED))
 }
 
 pub(super) fn encode_cursor(id: &[u8]) -> String {

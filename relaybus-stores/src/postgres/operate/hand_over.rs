@@ -3,9 +3,8 @@
 
 use sqlx::Row;
 
-use super::rows;
 use crate::postgres::connection::session_connection::SessionConnection;
-use crate::postgres::encoding::args::{Binds, Tid};
+use crate::postgres::encoding::args::{Binds, Tid, bigint};
 use crate::postgres::sql::Sql;
 
 /// Reassigns up to `limit` deliveries from the handler `from` to the handler `to`, and returns how many it removed from
@@ -33,7 +32,7 @@ pub(super) async fn hand_over(
     {
         return Ok(None);
     }
-    let binds = of_from().bind("limit", rows::bigint(limit));
+    let binds = of_from().bind("limit", bigint(limit));
     let found = connection.rows(&sql.lock_for_hand_over, binds).await?;
     let (mut at, mut events) = (Vec::new(), Vec::new());
     for row in &found {

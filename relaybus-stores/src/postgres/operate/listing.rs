@@ -12,7 +12,7 @@ use sqlx::Row;
 use sqlx::postgres::PgRow;
 
 use super::{Operator, rows};
-use crate::postgres::encoding::args::{Binds, Time, encode_id, key_hash};
+use crate::postgres::encoding::args::{Binds, Time, bigint, encode_id, key_hash};
 use crate::postgres::encoding::decode::{self, each_row};
 use crate::postgres::encoding::event_columns::envelope;
 
@@ -45,7 +45,7 @@ impl Operator {
                     .as_ref()
                     .map_or(i64::MIN, |cursor| cursor.position),
             )
-            .bind("limit", i64::try_from(limit + 1).unwrap_or(i64::MAX))
+            .bind("limit", bigint(limit + 1))
             .bind("handler", handler)
             .bind("type", query.event_type.as_ref().map(|name| name.as_str()))
             .bind("key_number", key.map(key_hash))
@@ -75,7 +75,7 @@ impl Operator {
                     .as_ref()
                     .map_or_else(Vec::new, |after| encode_id(after.as_str())),
             )
-            .bind("limit", i64::try_from(limit + 1).unwrap_or(i64::MAX))
+            .bind("limit", bigint(limit + 1))
             .bind("type", query.event_type.as_ref().map(|name| name.as_str()))
             .bind("largest_body", largest_body(limit));
         let rows = self

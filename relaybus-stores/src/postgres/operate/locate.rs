@@ -19,7 +19,7 @@ use sqlx::Row;
 use sqlx::postgres::PgRow;
 
 use super::{Operator, events, rows};
-use crate::postgres::encoding::args::{Binds, encode_id, key_hash};
+use crate::postgres::encoding::args::{Binds, bigint, encode_id, encode_ids, key_hash};
 
 const LOOKING: &str = "look up deliveries";
 
@@ -39,10 +39,7 @@ pub(super) async fn event(store: &Operator, id: &EventId) -> Result<Option<Locat
 /// Looks up the deliveries `ids` through their events. It reads no payloads, and searches only among the handlers that
 /// `ids` name, because finding another handler's delivery of the same event may take a scan.
 pub(super) async fn deliveries(store: &Operator, ids: &[DeliveryId]) -> Result<Vec<Delivery>> {
-    let events: Vec<Vec<u8>> = ids
-        .iter()
-        .map(|id| encode_id(id.event_id().as_str()))
-        .collect();
+    let events: Vec<Vec<u8>> = encode_ids(ids.iter().map(DeliveryId::event_id));
     let binds = Binds::default().bind("ids", events);
     let query = store.query(LOOKING, &store.db.sql.event_keys, binds);
     let events = query.fetch(|row| {
@@ -86,7 +83,7 @@ pub(super) async fn chains(
             .bind("handlers", Vec::from_iter(handlers))
             .bind("keys", Vec::from_iter(keys))
             .bind("events", Vec::from_iter(events))
-            .bind("counted", rows::bigint(COUNTED));
+            .bind("counted", bigint(COUNTED));
         let read = |row: &PgRow| {
             let chain = Chain {
                 first: rows::delivery(row)?,

@@ -6,7 +6,7 @@ use sqlx::Row;
 
 use super::dead::range_binds;
 use super::{Operator, rows};
-use crate::postgres::encoding::args::{Binds, Time, key_hash};
+use crate::postgres::encoding::args::{Binds, Time, bigint, key_hash};
 use crate::postgres::sql::Sql;
 use crate::statements::Statement;
 
@@ -19,7 +19,7 @@ pub(super) async fn read(
     let after = after.map(|text| PageCursor::parse(text).ok_or_else(|| invalid_cursor(text)));
     let (statement, binds) = statement(&store.db.sql, listing, after.transpose()?);
     let limit = limit.max(1);
-    let binds = binds.bind("limit", rows::bigint(limit.saturating_add(1)));
+    let binds = binds.bind("limit", bigint(limit.saturating_add(1)));
     let mut query = store.query("list deliveries", statement, binds);
     if matches!(listing, Listing::DeadInOrder(_)) {
         query = query.timeout_for(Counting::Exact);

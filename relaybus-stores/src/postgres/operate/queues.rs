@@ -6,7 +6,7 @@ use sqlx::Row;
 
 use super::{Operator, rows};
 use crate::postgres::dispatch::scan::low_water_marks::{FULL_EVERY, LowWaterMarks};
-use crate::postgres::encoding::args::{Binds, Time};
+use crate::postgres::encoding::args::{Binds, Time, bigint};
 use crate::postgres::encoding::decode;
 
 pub(super) async fn count(
@@ -17,7 +17,7 @@ pub(super) async fn count(
     let counted = counting.limit();
     let binds = Binds::default()
         .bind("now", Time::from(now))
-        .bind("counted", rows::bigint(counted))
+        .bind("counted", bigint(counted))
         .bind("exact", counting == Counting::Exact);
     let binds: Binds = current_marks(store, now).await?.bind(binds);
     let query = store.query("count deliveries", &store.db.sql.queues, binds);
@@ -63,7 +63,7 @@ pub(super) async fn retries(
     let binds = Binds::default()
         .bind("handler", handler.as_str())
         .bind("after", Time::from(after))
-        .bind("counted", rows::bigint(counted));
+        .bind("counted", bigint(counted));
     let query = store.query("count deliveries", &store.db.sql.count_retries, binds);
     let counts = query.timeout_for(counting).fetch(|row| {
         let unkeyed: u64 = rows::number(row, "unkeyed")?;

@@ -8,8 +8,8 @@ use relaybus::store::{StateKind, StateStore};
 use relaybus::{Result, clock::Timestamp};
 use sqlx::Row;
 
-use super::{Operator, rows};
-use crate::postgres::encoding::args::{Binds, Time};
+use super::Operator;
+use crate::postgres::encoding::args::{Binds, Time, bigint};
 use crate::postgres::encoding::decode;
 
 const ALWAYS: Range<Timestamp> = Timestamp::EPOCH..Timestamp::MAX;
@@ -62,7 +62,7 @@ pub(super) async fn read(
     range: Range<Timestamp>,
     limit: usize,
 ) -> Result<Vec<Report>> {
-    let binds = range_binds(kind as i16, range).bind("limit", rows::bigint(limit));
+    let binds = range_binds(kind as i16, range).bind("limit", bigint(limit));
     let query = store.query("read reports", &store.db.sql.read_reports, binds);
     let reports = query.fetch(|row| {
         Ok(Report {
@@ -81,7 +81,7 @@ pub(super) async fn time(
     skip: usize,
 ) -> Result<Option<Timestamp>> {
     let binds = Binds::default().bind("kind", kind as i16);
-    let binds = binds.bind("newer", rows::bigint(skip));
+    let binds = binds.bind("newer", bigint(skip));
     let query = store.query("read reports", &store.db.sql.report_time, binds);
     Ok(query.fetch(|row| decode::time(row, "at")).await?.pop())
 }

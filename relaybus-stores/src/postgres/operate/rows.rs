@@ -65,10 +65,6 @@ pub(super) fn count(row: &PgRow, column: &str, counted: u64) -> sqlx::Result<Cou
     Ok(Count::up_to(number(row, column)?, counted))
 }
 
-pub(super) fn bigint(number: impl TryInto<i64>) -> i64 {
-    number.try_into().unwrap_or(i64::MAX)
-}
-
 /// Replaces NUL characters in user input, because PostgreSQL rejects them in `text` values.
 pub(super) fn replace_nul(text: &str) -> String {
     text.replace('\0', "\u{fffd}")

@@ -4,7 +4,6 @@
 //! back.
 
 use std::collections::HashMap;
-use std::sync::Arc;
 use std::time::Duration;
 
 use relaybus::store::operate::{Change, Delivery, ErrorId, Record, Step};
@@ -20,7 +19,7 @@ use super::{Operator, rows, sessions};
 use crate::postgres::background::{elapsed_since, instant, sleep};
 use crate::postgres::connection::admin_query::{FULL_SCAN_TIMEOUT, PAGE_TIMEOUT, acquire_permit};
 use crate::postgres::connection::session_connection::SessionConnection;
-use crate::postgres::encoding::args::{Binds, Time, claims_column};
+use crate::postgres::encoding::args::{Binds, Time, bigint, claims_column};
 use crate::postgres::error::{sqlstate, store_error};
 use crate::postgres::sql::BY_INDEXES;
 
@@ -43,8 +42,8 @@ pub(super) async fn records(
     limit: usize,
 ) -> Result<Vec<Record>> {
     let binds = Binds::default()
-        .bind("before", before.map_or(i64::MAX, rows::bigint))
-        .bind("limit", rows::bigint(limit));
+        .bind("before", before.map_or(i64::MAX, bigint))
+        .bind("limit", bigint(limit));
     let query = store.query("list actions", &store.db.sql.records, binds);
     query.fetch(record).await
 }
@@ -153,13 +152,7 @@ impl<'a> PreparedStep<'a> {
         // because it needs a connection with a longer timeout.
         let spare: Option<SessionConnection> =
             slack.map_or_else(|| store.idle_admin_connection.take(), |_| None);
-        let open = || {
-            SessionConnection::new(
-                store.db.connections.login().clone(),
-                limit,
-                Arc::clone(store.db.connections.link()),
-            )
-        };
+        let open = || SessionConnection::new(&store.db.connections, limit);
         Ok(Self {
             store,
             step,
@@ -194,7 +187,7 @@ impl<'a> PreparedStep<'a> {
         };
         let binds = plan()
             .bind("body", step.body.as_str())
-            .bind("hits", rows::bigint(affected))
+            .bind("hits", bigint(affected))
             .bind("finished", step.is_last && !has_more);
         let after = only(self.connection.rows(&sql.write_record, binds).await?)?;
         self.connection.run("COMMIT").await?;

@@ -15,8 +15,10 @@ use sqlx::postgres::PgRow;
 
 use super::events::{decode_cursor, encode_cursor};
 use super::{Operator, rows};
-use crate::postgres::append::read_subscriptions::subscription;
-use crate::postgres::encoding::args::{Binds, Time, decode_id, key_hash, key_lock_id, query};
+use crate::postgres::append::read_subscriptions::{READING, subscription};
+use crate::postgres::encoding::args::{
+    Binds, Time, bigint, decode_id, key_hash, key_lock_id, query,
+};
 use crate::postgres::encoding::decode::{self, each_row};
 use crate::statements::Statement;
 
@@ -67,20 +69,17 @@ impl SubscriptionStore for Operator {
     }
 
     fn open_transactions(&self) -> Answer<'_, Vec<String>> {
-        self.answer(
-            self.publisher
-                .read_all(&self.db.sql.open_transactions, |row| {
-                    let name: &str = row.try_get("virtualtransaction")?;
-                    Ok(match row.try_get::<Option<i32>, _>("pid")? {
-                        Some(pid) => {
-                            format!(
-                                "the transaction {name} of the PostgreSQL backend with pid {pid}"
-                            )
-                        }
-                        None => format!("{PREPARED} {name} (see `pg_prepared_xacts`)"),
-                    })
-                }),
-        )
+        let read = |row: &PgRow| {
+            let name: &str = row.try_get("virtualtransaction")?;
+            Ok(match row.try_get::<Option<i32>, _>("pid")? {
+                Some(pid) => {
+                    format!("the transaction {name} of the PostgreSQL backend with pid {pid}")
+                }
+                None => format!("{PREPARED} {name} (see `pg_prepared_xacts`)"),
+            })
+        };
+        let statement = &self.db.sql.open_transactions;
+        self.answer((self.db.connections).fetch_with_retry(READING, statement, read))
     }
 
     fn prepared_transactions(&self) -> Answer<'_, Vec<String>> {
@@ -113,7 +112,7 @@ impl SubscriptionStore for Operator {
             }
             let binds = Binds::default()
                 .bind("after", after)
-                .bind("limit", rows::bigint(limit.max(1)))
+                .bind("limit", bigint(limit.max(1)))
                 .bind("types", types)
                 .bind("since", since)
                 .bind("mark", mark);
@@ -143,8 +142,7 @@ impl Operator {
         // A lock on the row of `meta` would make every publisher with an older snapshot distrust it.
         let class: i32 =
             self.db.names.lock_class() ^ key_lock_id(key_hash("relaybus subscriptions"));
-        let lock = format!("SELECT pg_advisory_xact_lock({class}, 0)");
-        tx.begin(&lock).await.map_err(failed)?;
+        tx.begin_locked(class, 0).await.map_err(failed)?;
         let read = query(&sql.lock_subscriptions, Binds::default()).persistent(false);
         let stored = tx.run(|on| read.fetch_all(on)).await.map_err(failed)?;
         let snapshot = tx.send("SELECT pg_current_snapshot()::text").await;

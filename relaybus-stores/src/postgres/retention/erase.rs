@@ -15,8 +15,6 @@
 //! due time was changed by release 0.1.0 or by a manual `UPDATE`. So each time the store goes through all events, it
 //! checks once for such deliveries, and scans the table if it finds one.
 
-use std::sync::MutexGuard;
-
 use relaybus::event::EventId;
 use relaybus::store::operate::Page;
 use relaybus::store::{ERASED_HEADERS, ERASED_PAYLOAD, EraseRequest};
@@ -25,7 +23,7 @@ use sqlx::{Row, postgres::PgRow};
 
 use super::Retention;
 use crate::postgres::background::{lock, run_to_completion};
-use crate::postgres::encoding::args::{Binds, decode_id, encode_id, key_hash, query};
+use crate::postgres::encoding::args::{Binds, decode_id, encode_id, encode_ids, key_hash, query};
 use crate::postgres::encoding::decode::each_row;
 use crate::postgres::error::store_error;
 use crate::postgres::sql::BY_INDEXES;
@@ -37,8 +35,7 @@ const PAGE: usize = 2_000;
 
 impl Retention {
     pub(crate) async fn erase(&self, request: &EraseRequest<'_>) -> Result<u64> {
-        let events = &request.events;
-        let ids: Vec<Vec<u8>> = events.iter().map(|id| encode_id(id.as_str())).collect();
+        let ids: Vec<Vec<u8>> = encode_ids(request.events.iter());
         let by_lookup: bool = self.erases_by_lookup().await?;
         let lock: Statement = self.db.sql.lock_unerased.clone();
         let erase: Statement = match by_lookup {
@@ -89,31 +86,23 @@ impl Retention {
         if !self.is_true(&self.db.sql.prefers_lookup).await? {
             return Ok(false);
         }
-        if let Some(finds_all) = *self.lookup_finds_all() {
+        if let Some(finds_all) = *lock(&self.lookup_finds_all) {
             return Ok(finds_all);
         }
         let finds_all: bool = self.is_true(&self.db.sql.lookup_finds_all).await?;
-        *self.lookup_finds_all() = Some(finds_all);
+        *lock(&self.lookup_finds_all) = Some(finds_all);
         Ok(finds_all)
     }
 
     async fn is_true(&self, statement: &Statement) -> Result<bool> {
-        let rows = self
-            .db
-            .connections
-            .fetch_with_retry(ERASING, statement)
-            .await?;
-        let answer: sqlx::Result<bool> = rows.first().map_or(Ok(false), |row| row.try_get(0));
-        answer.map_err(|error| store_error(ERASING, error))
-    }
-
-    fn lookup_finds_all(&self) -> MutexGuard<'_, Option<bool>> {
-        lock(&self.lookup_finds_all)
+        let read = |row: &PgRow| row.try_get::<bool, _>(0);
+        let found = (self.db.connections).fetch_with_retry(ERASING, statement, read);
+        Ok(found.await?.first() == Some(&true))
     }
 
     pub(crate) async fn unerased_page(&self, after: Option<&str>) -> Result<Page<EventId>> {
         if after.is_none() {
-            *self.lookup_finds_all() = None;
+            *lock(&self.lookup_finds_all) = None;
         }
         let binds = Binds::default()
             .bind("after", after.map(encode_id).unwrap_or_default())

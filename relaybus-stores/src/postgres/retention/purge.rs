@@ -24,7 +24,7 @@ use super::Retention;
 use super::candidates::{Candidates, MAX_CANDIDATES};
 use crate::postgres::background::{lock, run_to_completion};
 use crate::postgres::connection::session_connection::SessionConnection;
-use crate::postgres::encoding::args::{Binds, Time, query};
+use crate::postgres::encoding::args::{Binds, Time, bigint, query};
 use crate::postgres::error::store_error;
 use crate::revision::setting;
 
@@ -60,7 +60,7 @@ impl Retention {
         slack: f64,
     ) -> sqlx::Result<(usize, bool)> {
         let rows = request.limit.max(1).min(self.db.options.purge_batch);
-        let limit = i64::try_from(rows).unwrap_or(i64::MAX);
+        let limit = bigint(rows);
         let mut dead = 0;
         if let Some(before) = request.dead_before.map(Time::from) {
             let binds = Binds::default().bind("before", before).bind("limit", limit);
@@ -88,7 +88,7 @@ impl Retention {
     /// advisory locks writes these rows only to lock its keys, so they are useless once its transaction has ended.
     async fn purge_keys(&self) -> Result<()> {
         let rows = self.db.options.purge_batch;
-        let binds = || Binds::default().bind("limit", i64::try_from(rows).unwrap_or(i64::MAX));
+        let binds = || Binds::default().bind("limit", bigint(rows));
         while self
             .db
             .connections
@@ -106,7 +106,7 @@ impl Retention {
             let rows = left.min(self.db.options.purge_batch);
             let binds = Binds::default()
                 .bind("before", Time::from(before))
-                .bind("limit", i64::try_from(rows).unwrap_or(i64::MAX));
+                .bind("limit", bigint(rows));
             let deleted = self
                 .db
                 .connections
@@ -154,18 +154,12 @@ impl Retention {
 
     async fn search_expired(&self, before: Timestamp) -> Result<Candidates> {
         let binds: Binds = search_binds(before, self.slack_seconds().await?);
-        let mut tx = self.db.connections.internal(PURGING).await?;
+        let tx = self.db.connections.internal(PURGING).await?;
         let search =
             query(&self.db.sql.purge_candidates, binds).persistent(self.db.connections.prepared());
-        let ended = run_to_completion(async move {
-            tx.begin(SEARCHING).await?;
-            let rows: Vec<PgRow> = tx.run(|on| search.fetch_all(on)).await?;
-            tx.commit().await?;
-            Candidates::read(before, &rows)
-        });
-        let found: sqlx::Result<Candidates> = ended
-            .await
-            .ok_or_else(|| self.db.connections.failed(PURGING, None))?;
+        let ended = run_to_completion(tx.fetch_in_transaction(SEARCHING, search)).await;
+        let rows = ended.ok_or_else(|| self.db.connections.failed(PURGING, None))?;
+        let found = rows.and_then(|rows| Candidates::read(before, &rows));
         found.map_err(|error| store_error(PURGING, error))
     }
 

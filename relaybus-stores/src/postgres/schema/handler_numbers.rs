@@ -42,6 +42,7 @@ use std::collections::hash_map::Entry;
 use std::sync::{Arc, PoisonError};
 
 use relaybus::{Error, Result, registry::HandlerId};
+use sqlx::postgres::PgRow;
 use sqlx::{FromRow, Row};
 
 use super::Schema;
@@ -49,8 +50,7 @@ use crate::postgres::background::run_to_completion;
 use crate::postgres::connection::handle::{PgColumn, PgHandle, RunError};
 use crate::postgres::connection::second_connection::unavailable;
 use crate::postgres::connection::values::{PgValue, Values};
-use crate::postgres::encoding::args::{Binds, key_hash, query};
-use crate::postgres::encoding::decode::each_row;
+use crate::postgres::encoding::args::{Binds, key_hash, key_lock_id, query};
 use crate::postgres::error::{STORING, store_error};
 
 /// The second key of the advisory lock that serializes the registration of handler names.
@@ -176,14 +176,10 @@ impl Schema {
         let mut tx = self.connections.internal("register handlers").await?;
         let names = self.sql.known_handlers.clone();
         let text = self.sql.add_handler_names.clone();
-        let class = self.names.lock_class()
-            ^ crate::postgres::encoding::args::key_lock_id(key_hash("relaybus handlers"));
+        let class = self.names.lock_class() ^ key_lock_id(key_hash("relaybus handlers"));
         let prepared = self.connections.prepared();
         let added = run_to_completion(async move {
-            tx.begin(&format!(
-                "SELECT pg_advisory_xact_lock({class}, {REGISTRATION})"
-            ))
-            .await?;
+            tx.begin_locked(class, REGISTRATION).await?;
             let known = query(&names, Binds::default()).persistent(prepared);
             let rows = tx.run(|on| known.fetch_all(on)).await?;
             let taken = rows.iter().map(<(i16, String)>::from_row);
@@ -208,13 +204,9 @@ impl Schema {
         // Read the count of opened connections before the query, not after it. A connection that is opened during the
         // query may reach a database that was restored from a backup, and must invalidate the cached result.
         let opened = self.connections.link().connection_epoch();
-        let rows = self
-            .connections
-            .fetch_with_retry(READING, &self.sql.known_handlers)
-            .await?;
-        let numbers: HashMap<HandlerId, i16> = each_row(READING, &rows, |row| {
-            Ok((HandlerId::stored(row.try_get(1)?), row.try_get(0)?))
-        })?;
+        let read = |row: &PgRow| Ok((HandlerId::stored(row.try_get(1)?), row.try_get(0)?));
+        let found = (self.connections).fetch_with_retry(READING, &self.sql.known_handlers, read);
+        let numbers: HashMap<HandlerId, i16> = found.await?.into_iter().collect();
         self.cache_numbers(&numbers, opened);
         Ok(numbers)
     }

@@ -29,6 +29,7 @@ use self::handler_numbers::NumberCache;
 use super::connection::Connections;
 use super::encoding::args::Binds;
 use super::encoding::decode::each_row;
+use super::options::PostgresStoreBuilder;
 use super::sql::{Names, Statements};
 use crate::optional_steps::OptionalSteps;
 use crate::revision::{FIRST_RECORDED, MINIMUM_READER};
@@ -47,17 +48,7 @@ const LOCK_TIMEOUT: &str = "SET LOCAL lock_timeout = '200ms'";
 /// The schema changes that lead from one schema revision to the next.
 pub(super) type Revision = Vec<Step>;
 
-/// The builder's options that decide the stored layout.
-#[derive(Debug)]
-pub(crate) struct SchemaOptions {
-    pub(crate) is_schema_given: bool,
-    pub(crate) history: bool,
-    pub(crate) scheduling: bool,
-    pub(crate) timers: bool,
-    pub(crate) revisions: Vec<Revision>,
-}
-
-impl SchemaOptions {
+impl PostgresStoreBuilder {
     /// The schema steps that belong to no revision, including those that the enabled options require.
     fn optional_steps(&self) -> Vec<Step> {
         let mut steps = vec![Step::Alter(OPTIONAL_FUNCTIONS.as_str())];
@@ -70,7 +61,7 @@ impl SchemaOptions {
 /// Creates, verifies and upgrades the stored layout, and caches what this process has found in it.
 #[derive(Debug)]
 pub(crate) struct Schema {
-    options: SchemaOptions,
+    options: PostgresStoreBuilder,
     names: Arc<Names>,
     sql: Arc<Statements>,
     connections: Arc<Connections>,
@@ -87,7 +78,7 @@ pub(crate) struct Schema {
 
 impl Schema {
     pub(crate) fn new(
-        options: SchemaOptions,
+        options: PostgresStoreBuilder,
         names: Arc<Names>,
         sql: Arc<Statements>,
         connections: Arc<Connections>,
@@ -144,21 +135,33 @@ pub(super) enum Step {
     /// a published table without one.
     PrimaryKey,
     /// An index. The code runs without it, but its queries are slower.
-    Index {
-        /// The placeholder for its name, such as `{moved}`.
-        name: &'static str,
-        /// What follows `ON` in `CREATE INDEX`.
-        on: &'static str,
-        /// `INDEX` or `UNIQUE INDEX`.
-        kind: &'static str,
-        /// An update of existing rows that fills the indexed column. It runs before the index is built, so a valid
-        /// index proves that it is complete.
-        backfill: Option<Backfill>,
-    },
+    Index(Index),
     /// Drops an index that an earlier step has replaced. An online upgrade leaves it if its role does not own it.
     DropIndex(&'static str),
     /// Records in the table `meta` that this schema revision is applied, and raises the minimum reader with it.
     Record(i64),
+}
+
+/// The definition of an index.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Index {
+    /// The placeholder for its name, such as `{moved}`.
+    name: &'static str,
+    /// What follows `ON` in `CREATE INDEX`.
+    on: &'static str,
+    /// `INDEX` or `UNIQUE INDEX`.
+    kind: &'static str,
+    /// An update of existing rows that fills the indexed column. It runs before the index is built, so a valid
+    /// index proves that it is complete.
+    backfill: Option<Backfill>,
+}
+
+impl Index {
+    /// The statement that builds the index. `manner` is empty or `CONCURRENTLY` with a trailing space.
+    fn create(self, manner: &str) -> String {
+        let Self { name, on, kind, .. } = self;
+        format!("CREATE {kind} {manner}IF NOT EXISTS {name} ON {on}")
+    }
 }
 
 /// An update of existing rows that must precede an index build, in two equivalent forms.
@@ -187,12 +190,12 @@ const IS_OWNED: &str =
     "(SELECT pg_has_role(relowner, 'USAGE') FROM pg_class WHERE oid = indexrelid)";
 
 const fn index(name: &'static str, on: &'static str) -> Step {
-    Step::Index {
+    Step::Index(Index {
         name,
         on,
         kind: "INDEX",
         backfill: None,
-    }
+    })
 }
 
 /// The indexes that are created together with their tables. They are parsed from the unindented, one-line
@@ -205,12 +208,12 @@ pub(super) fn initial_indexes(history: bool, timers: bool) -> impl Iterator<Item
         let statement = line.strip_prefix("CREATE ")?.strip_suffix(';')?;
         let (kind, rest) = statement.split_once(" IF NOT EXISTS ")?;
         let (name, on) = rest.split_once(" ON ")?;
-        kind.ends_with("INDEX").then_some(Step::Index {
+        kind.ends_with("INDEX").then_some(Step::Index(Index {
             name,
             on,
             kind,
             backfill: None,
-        })
+        }))
     })
 }
 
@@ -259,12 +262,12 @@ pub(super) const REVISIONS: &[&[Step]] = &[
         // treat the spellings as equivalent, and uses a partial index only for a statement with the same spelling. A
         // statement's spelling therefore decides which indexes the planner may use, whatever the table's statistics
         // say.
-        Step::Index {
+        Step::Index(Index {
             name: "{moved}",
             on: "{deliveries} (event_id) WHERE updated_at IS NOT NULL",
             kind: "INDEX",
             backfill: Some(MOVED),
-        },
+        }),
         index(
             "{failing}",
             "{deliveries} (handler, available_at, id) WHERE attempts > 0 AND dead < true AND key IS NOT NULL",
@@ -382,15 +385,6 @@ impl UpgradeStep {
                 .collect(),
         }
     }
-
-    fn standalone(revision: i64, sql: String) -> Self {
-        Self {
-            revision,
-            sql,
-            in_transaction: false,
-            new_tables: Vec::new(),
-        }
-    }
 }
 
 impl Step {
@@ -399,21 +393,12 @@ impl Step {
             Self::Alter(sql) => format!("{sql};\n"),
             Self::DropIndex(name) => format!("DROP INDEX IF EXISTS {{schema}}.{name};\n"),
             Self::Record(revision) => record_sql(revision) + ";\n",
-            Self::PrimaryKey => {
-                let [drop_invalid, build, attach] = primary_key("");
-                format!("{drop_invalid};\n{build};\n{attach};\n")
-            }
-            Self::Index {
-                name,
-                on,
-                kind,
-                backfill,
-            } => {
-                let backfill =
-                    backfill.map(|backfill| format!("{};\n", backfill.in_one_transaction));
-                let backfill = backfill.unwrap_or_default();
-                let drop_invalid = drop_invalid_index(name);
-                format!("{backfill}{drop_invalid};\nCREATE {kind} IF NOT EXISTS {name} ON {on};\n")
+            Self::PrimaryKey => primary_key("").join(";\n") + ";\n",
+            Self::Index(index) => {
+                let mut statements =
+                    Vec::from_iter(index.backfill.map(|one| one.in_one_transaction.to_owned()));
+                statements.extend([drop_invalid_index(index.name), index.create("")]);
+                statements.join(";\n") + ";\n"
             }
         }
     }
@@ -421,7 +406,12 @@ impl Step {
     /// The statements that apply this step while the tables are in use.
     pub(super) fn online(self, names: &Names, revision: i64) -> Vec<UpgradeStep> {
         let transactional = |sql: &str| UpgradeStep::transactional(revision, &names.fill(sql));
-        let standalone = |sql: &str| UpgradeStep::standalone(revision, names.fill(sql));
+        let standalone = |sql: &str| UpgradeStep {
+            revision,
+            sql: names.fill(sql),
+            in_transaction: false,
+            new_tables: Vec::new(),
+        };
         match self {
             Self::Alter(sql) => vec![transactional(&without_default_grants(sql))],
             Self::DropIndex(name) => vec![standalone(&drop_concurrently(name))],
@@ -435,16 +425,10 @@ impl Step {
                     transactional(&attach),
                 ]
             }
-            Self::Index {
-                name,
-                on,
-                kind,
-                backfill,
-            } => {
-                let drop_invalid = transactional(&drop_invalid_index(name));
-                let build = format!("CREATE {kind} CONCURRENTLY IF NOT EXISTS {name} ON {on}");
-                let backfill = backfill.map(|backfill| standalone(backfill.in_batches));
-                let rest = [drop_invalid, standalone(&build)];
+            Self::Index(index) => {
+                let drop_invalid = transactional(&drop_invalid_index(index.name));
+                let backfill = index.backfill.map(|one| standalone(one.in_batches));
+                let rest = [drop_invalid, standalone(&index.create("CONCURRENTLY "))];
                 backfill.into_iter().chain(rest).collect()
             }
         }
@@ -454,7 +438,7 @@ impl Step {
     pub(super) fn index(self) -> Option<&'static str> {
         match self {
             Self::PrimaryKey => Some(PRIMARY_INDEX),
-            Self::Index { name, .. } => Some(name),
+            Self::Index(index) => Some(index.name),
             _ => None,
         }
     }
@@ -463,7 +447,7 @@ impl Step {
     pub(super) fn lacks_index_sql(self) -> String {
         match self {
             Self::PrimaryKey => format!("NOT {HAS_PRIMARY_KEY}"),
-            Self::Index { name, .. } => format!("NOT {}", index_exists(name, "indisvalid")),
+            Self::Index(index) => format!("NOT {}", index_exists(index.name, "indisvalid")),
             Self::DropIndex(name) => index_exists(name, IS_OWNED),
             _ => "false".to_owned(),
         }
@@ -531,7 +515,7 @@ pub(super) fn required(revisions: &[Revision]) -> i64 {
 
 /// All steps that upgrade tables from the first schema revision while they are in use, followed by the optional steps,
 /// which belong to no revision.
-pub(super) fn upgrade_steps(names: &Names, options: &SchemaOptions) -> Vec<UpgradeStep> {
+pub(super) fn upgrade_steps(names: &Names, options: &PostgresStoreBuilder) -> Vec<UpgradeStep> {
     let mut all: Vec<UpgradeStep> = Vec::new();
     for (number, steps) in numbered(&options.revisions) {
         all.extend(steps.iter().flat_map(|step| step.online(names, number)));
@@ -544,7 +528,7 @@ pub(super) fn upgrade_steps(names: &Names, options: &SchemaOptions) -> Vec<Upgra
 }
 
 /// The statements that create the tables, or upgrade older ones, in one transaction.
-pub(super) fn schema_sql(names: &Names, options: &SchemaOptions) -> String {
+pub(super) fn schema_sql(names: &Names, options: &PostgresStoreBuilder) -> String {
     let mut text = String::new();
     if names.schema != DEFAULT_SCHEMA {
         // `IF NOT EXISTS` would need the privilege to create schemas even if this one exists.

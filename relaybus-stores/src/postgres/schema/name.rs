@@ -20,24 +20,15 @@ const FUNCTIONS: [&str; 2] = [
     include_str!("../sql/complete_function.sql"),
 ];
 
-/// The result of the statement `functions`.
-struct Functions {
-    may_complete: bool,
-    /// Whether any function uses the tables of another schema.
-    are_outdated: bool,
-    /// Whether one of [`OPTIONAL_FUNCTIONS`] is missing, and this role owns the tables and can create it.
-    can_add: bool,
-}
-
 impl Schema {
     /// Decides whether the store may call its SQL function that completes deliveries. The bodies of the store's
     /// functions contain the schema's name, so after the schema is renamed or copied they use the wrong tables, and
     /// must not be called. With `repairs`, this first replaces such functions and adds missing ones. Returns
     /// whether any remain.
     pub(crate) async fn detect_functions(&self, repairs: bool) -> Result<bool> {
-        let mut found = self.functions().await?;
-        if repairs && (found.are_outdated || found.can_add) {
-            let texts: &[&str] = match found.are_outdated {
+        let (mut may_complete, mut are_outdated, can_add) = self.functions().await?;
+        if repairs && (are_outdated || can_add) {
+            let texts: &[&str] = match are_outdated {
                 true => &FUNCTIONS,
                 false => &[LOCK_TIMEOUT],
             };
@@ -48,11 +39,11 @@ impl Schema {
                 }
                 tracing::warn!(error = %Escaped(&error), "could not create or replace the store's SQL functions");
             }
-            found = self.functions().await?;
+            (may_complete, are_outdated, _) = self.functions().await?;
         }
         self.has_complete_function
-            .store(found.may_complete && !found.are_outdated, Ordering::Relaxed);
-        Ok(found.are_outdated)
+            .store(may_complete && !are_outdated, Ordering::Relaxed);
+        Ok(are_outdated)
     }
 
     pub(super) fn outdated_functions(&self) -> Error {
@@ -77,15 +68,12 @@ impl Schema {
         });
     }
 
-    async fn functions(&self) -> Result<Functions> {
+    /// Returns whether this role may call the completion functions, whether any function uses the tables of another
+    /// schema, and whether one of [`OPTIONAL_FUNCTIONS`] is missing that this role owns the tables for and can create.
+    async fn functions(&self) -> Result<(bool, bool, bool)> {
         const LOOKING: &str = "look for the store's functions";
         let rows = self.fetch_as(LOOKING, &self.sql.functions, Binds::default());
-        let (may_complete, are_outdated, can_add) = rows.await?.pop().unwrap_or_default();
-        Ok(Functions {
-            may_complete,
-            are_outdated,
-            can_add,
-        })
+        Ok(rows.await?.pop().unwrap_or_default())
     }
 
     async fn create_functions(&self, texts: &[&str]) -> Result<()> {

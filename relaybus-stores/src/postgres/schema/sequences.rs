@@ -9,11 +9,12 @@
 
 use relaybus::{Error, Result};
 use sqlx::Row;
+use sqlx::postgres::PgRow;
 
 use super::Schema;
 use crate::optional_steps::Goal;
 use crate::postgres::encoding::args::Binds;
-use crate::postgres::error::{cause, sqlstate, store_error};
+use crate::postgres::error::{cause, sqlstate};
 
 const CHECKING: &str = "compare the sequences with the stored rows";
 
@@ -23,28 +24,26 @@ impl Schema {
     /// always scans the events.
     pub(crate) async fn advance_sequences(&self, goal: Goal) -> Result<()> {
         // A hosted server can hide its identity.
-        let moved = self
-            .connections
-            .fetch_with_retry(CHECKING, &self.sql.unchecked_identity)
-            .await;
-        let identity: Option<i64> = match moved {
+        let read = |row: &PgRow| row.try_get::<i64, _>(0);
+        let moved =
+            (self.connections).fetch_with_retry(CHECKING, &self.sql.unchecked_identity, read);
+        let identity: Option<i64> = match moved.await {
             Err(error) if error.is_retryable() => return Err(error),
-            moved => moved.ok().and_then(|rows| rows.first()?.try_get(0).ok()),
+            moved => moved.ok().and_then(|found| found.first().copied()),
         };
         let statement = match (goal, identity) {
             (Goal::Usable, None) => &self.sql.lagging_sequences,
             _ => &self.sql.all_lagging_sequences,
         };
-        let lagging = match self.connections.fetch_with_retry(CHECKING, statement).await {
+        let read = |row: &PgRow| Ok((row.try_get(0)?, row.try_get(1)?));
+        let lagging = self.connections.fetch_with_retry(CHECKING, statement, read);
+        let lagging: Vec<(String, i64)> = match lagging.await {
             // The check reads the tables, which a role that only publishes may not be allowed to do. Skip the check for
             // such a role, so that it can still start.
             Err(error) if lacks_a_privilege(&error) => return Ok(()),
             lagging => lagging?,
         };
-        for row in lagging {
-            let read = || Ok((row.try_get(0)?, row.try_get(1)?));
-            let (sequence, highest): (String, i64) =
-                read().map_err(|error| store_error(CHECKING, error))?;
+        for (sequence, highest) in lagging {
             let binds = Binds::default()
                 .bind("sequence", sequence.as_str())
                 .bind("highest", highest);

@@ -14,7 +14,7 @@ use crate::background::warn_while_slow;
 use crate::optional_steps::Goal;
 use crate::postgres::background::run_to_completion;
 use crate::postgres::connection::pooled::Pooled;
-use crate::postgres::encoding::args::{Binds, key_hash};
+use crate::postgres::encoding::args::{Binds, key_hash, key_lock_id};
 use crate::postgres::encoding::decode::each_row;
 use crate::postgres::error::store_error;
 use crate::revision::{SchemaVersion, setting};
@@ -63,12 +63,8 @@ impl Schema {
     pub(crate) async fn begin_setup(&self) -> Result<Pooled> {
         let failed = |error| store_error("set the store up", error);
         let mut tx = self.connections.internal("set the store up").await?;
-        let lock = crate::postgres::encoding::args::key_lock_id(key_hash(&self.names.schema));
-        tx.begin(&format!(
-            "SELECT pg_advisory_xact_lock({SETUP_LOCK}, {lock})"
-        ))
-        .await
-        .map_err(failed)?;
+        let lock: i32 = key_lock_id(key_hash(&self.names.schema));
+        tx.begin_locked(SETUP_LOCK, lock).await.map_err(failed)?;
         Ok(tx)
     }
 
@@ -102,7 +98,12 @@ impl Schema {
             return Err(self.outdated_functions());
         }
         self.require_queues()?;
-        self.verify_timers().await?;
+        if self.lacks_timers().await? {
+            return Err(Error::configuration(format!(
+                "{} lack the table that `timers(true)` needs: call `setup` with that option as their owner, run `relaybus setup --timers`, or run the SQL of `upgrade_steps`",
+                self.tables()
+            )));
+        }
         self.connections.check_tls().await?;
         self.check_exposure().await?;
         self.check_search_path().await?;
@@ -155,16 +156,6 @@ impl Schema {
         }
         Err(Error::configuration(format!(
             "{} lack the objects that `scheduling(true)` needs: call `setup` with that option as their owner, or run the SQL of `upgrade_steps`",
-            self.tables()
-        )))
-    }
-
-    async fn verify_timers(&self) -> Result<()> {
-        if !self.lacks_timers().await? {
-            return Ok(());
-        }
-        Err(Error::configuration(format!(
-            "{} lack the table that `timers(true)` needs: call `setup` with that option as their owner, run `relaybus setup --timers`, or run the SQL of `upgrade_steps`",
             self.tables()
         )))
     }

@@ -35,7 +35,7 @@ use super::Transactions;
 use super::pooled_transaction::{MAX_TRIES, UNGUARD};
 use super::shares::PoolPermit;
 use crate::postgres::background::{SERVER_TIMEOUT, elapsed_since, instant};
-use crate::postgres::connection::handle::{RunError, TransactionState};
+use crate::postgres::connection::handle::{RunError, TransactionState, unusable};
 use crate::postgres::connection::pooler::ServerLink;
 use crate::postgres::connection::read_only::Uncommitted;
 use crate::postgres::connection::silence::{Origin, SILENCE_TIMEOUT, Watchdog};
@@ -391,11 +391,4 @@ fn failure(error: RunError, what: &str, state: &CommitState) -> Error {
         Some(IN_SAVEPOINT) => Error::transaction_ended(Some(Box::new(LeftSavepoint))),
         _ => error.into_error_within(what, state.flags.budget),
     }
-}
-
-pub(crate) fn unusable() -> Error {
-    Error::store(
-        "the transaction was rolled back, because a call on it was dropped before it finished: await every call on the transaction",
-        None,
-    )
 }

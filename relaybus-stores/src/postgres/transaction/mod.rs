@@ -46,7 +46,6 @@ use relaybus::{Error, Result};
 use sqlx::postgres::PgConnection;
 use sqlx::{AssertSqlSafe, Connection};
 
-pub(crate) use self::commit::unusable;
 use self::commit::{
     Chain, CommitOutcome, CommitState, Commits, check_open, commit_after, protect_writes,
 };
@@ -349,13 +348,7 @@ impl StoreTransaction for PgTransaction {
     }
 
     fn lend(&mut self, wanted: TypeId) -> Option<&mut (dyn Any + Send)> {
-        if wanted == TypeId::of::<Self>() {
-            return Some(self);
-        }
-        if wanted == TypeId::of::<PgConnection>() {
-            return Some(self.connection());
-        }
-        None
+        crate::lent::lend(self, wanted)
     }
 
     fn __until_lost(&self) -> Option<BoxFuture<'static, Error>> {

@@ -114,11 +114,7 @@ async fn listen_loop(wakeups: ListenGuard, first: Option<PgListener>) {
                 let (tag, targets) = notification.payload().split_once(' ').unwrap_or_default();
                 // The tag identifies the store that sent the notification. Ignore this store's own, because it has
                 // already woken its dispatchers directly at the commit.
-                if ours
-                    .remote
-                    .as_ref()
-                    .is_none_or(|remote| tag != remote.sending.tag)
-                {
+                if ours.remote.as_ref().is_none_or(|remote| tag != remote.tag) {
                     ours.listeners.wake(&WakeTargets::from_text(targets));
                 }
                 true
@@ -166,7 +162,7 @@ impl Wakeups {
 
     pub(super) async fn subscribe(&self, mut listener: PgListener) -> sqlx::Result<PgListener> {
         if let Some(remote) = &self.remote {
-            listener.listen(&remote.sending.channel).await?;
+            listener.listen(&remote.channel).await?;
         }
         Ok(listener)
     }

@@ -31,8 +31,9 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use relaybus::Result;
 use sqlx::AssertSqlSafe;
-use sqlx::postgres::{PgConnectOptions, PgConnection};
+use sqlx::postgres::PgConnection;
 use tokio::sync::Notify;
 
 use self::allowance::Allowance;
@@ -41,8 +42,10 @@ pub(super) use self::listener::{start_listening, watch};
 use self::liveness_lock::LivenessLock;
 use self::repeats::Repeats;
 use super::background::{AbortOnDrop, SERVER_TIMEOUT, sleep, spawn, timeout, within};
+use super::connection::Connections;
 use super::connection::login::CurrentOptions;
 use super::connection::pooler::{ServerLink, adapt_options, connect};
+use super::options::PostgresStoreBuilder;
 use crate::background::instant;
 use crate::postgres::background::lock;
 use crate::statements::Statement;
@@ -57,7 +60,9 @@ pub(super) struct Wakeups {
     listeners: Listeners,
     link: Arc<ServerLink>,
     /// The state for sending notifications, or `None` with [`WakeUpMode::Poll`].
-    remote: Option<Remote>,
+    remote: Option<Arc<Sending>>,
+    /// The task that sends the notifications.
+    sender: Mutex<Option<AbortOnDrop>>,
     login: CurrentOptions,
     listen_url: Option<ListenUrl>,
     /// The task that owns the listening connection, which also holds this process's liveness lock.
@@ -66,14 +71,6 @@ pub(super) struct Wakeups {
     liveness_lock: LivenessLock,
     /// The statement that takes the liveness lock.
     lock_key: Statement,
-}
-
-struct Remote {
-    sending: Arc<Sending>,
-    sender: Mutex<Option<AbortOnDrop>>,
-    allowance: Mutex<Allowance>,
-    /// Until the first commit, no notification can be owed, so a pure worker opens no connection to send one.
-    has_committed: AtomicBool,
 }
 
 /// The handlers and lanes that the next notification will wake.
@@ -95,38 +92,36 @@ impl std::fmt::Debug for Wakeups {
 
 impl Wakeups {
     pub(super) fn new(
-        channel: String,
-        login: CurrentOptions,
-        mode: WakeUpMode,
-        listen_options: Option<PgConnectOptions>,
-        link: Arc<ServerLink>,
+        options: &PostgresStoreBuilder,
+        connections: &Connections,
         lock_key: Statement,
-    ) -> Self {
-        let remote = (mode == WakeUpMode::Notify).then(|| Remote {
-            sending: Arc::new(Sending {
-                channel,
+    ) -> Result<Self> {
+        let (login, link) = (connections.login(), connections.link());
+        let remote = (options.wake_up == WakeUpMode::Notify).then(|| {
+            Arc::new(Sending {
+                channel: options.names().channel(),
                 tag: format!("{:016x}", RandomState::new().hash_one(std::process::id())),
                 login: login.clone(),
-                link: Arc::clone(&link),
+                link: Arc::clone(link),
                 has_pending: Notify::new(),
                 pending: Mutex::default(),
-            }),
-            sender: Mutex::default(),
-            allowance: Mutex::new(Allowance::new(instant())),
-            has_committed: AtomicBool::new(false),
+                allowance: Mutex::new(Allowance::new(instant())),
+                has_committed: AtomicBool::new(false),
+            })
         });
         let (listen_task, starting) = (Mutex::default(), tokio::sync::Mutex::default());
-        Self {
+        Ok(Self {
             listeners: Listeners::default(),
-            link,
+            link: Arc::clone(link),
             remote,
-            login,
-            listen_url: listen_options.map(ListenUrl::new),
+            sender: Mutex::default(),
+            login: login.clone(),
+            listen_url: options.listen_options()?.map(ListenUrl::new),
             listen_task,
             starting,
             liveness_lock: LivenessLock::default(),
             lock_key,
-        }
+        })
     }
 
     pub(crate) fn listeners(&self) -> &Listeners {
@@ -179,8 +174,8 @@ impl Wakeups {
             && !targets.is_empty()
             && remote.has_committed.load(Ordering::SeqCst)
         {
-            lock(&remote.sending.pending).committed.add(targets);
-            Self::wake_sender(remote);
+            lock(&remote.pending).committed.add(targets);
+            self.wake_sender(remote);
         }
     }
 
@@ -204,14 +199,14 @@ impl Wakeups {
     pub(super) fn repeat(&self, targets: &WakeTargets) {
         if let Some(remote) = &self.remote {
             lock(&remote.allowance).rejected(instant());
-            lock(&remote.sending.pending).uncommitted.add(targets);
-            Self::wake_sender(remote);
+            lock(&remote.pending).uncommitted.add(targets);
+            self.wake_sender(remote);
         }
     }
 
-    fn wake_sender(remote: &Remote) {
-        remote.sending.has_pending.notify_one();
-        lock(&remote.sender).get_or_insert_with(|| spawn(Arc::clone(&remote.sending).run()));
+    fn wake_sender(&self, remote: &Arc<Sending>) {
+        remote.has_pending.notify_one();
+        lock(&self.sender).get_or_insert_with(|| spawn(Arc::clone(remote).run()));
     }
 
     /// Stops sending notifications, and closes the listening connection. That connection stays open while any session
@@ -220,9 +215,7 @@ impl Wakeups {
         if !self.liveness_lock.is_needed() {
             *lock(&self.listen_task) = None;
         }
-        if let Some(remote) = &self.remote {
-            *lock(&remote.sender) = None;
-        }
+        *lock(&self.sender) = None;
     }
 }
 
@@ -234,6 +227,9 @@ struct Sending {
     link: Arc<ServerLink>,
     has_pending: Notify,
     pending: Mutex<Pending>,
+    allowance: Mutex<Allowance>,
+    /// Until the first commit, no notification can be owed, so a pure worker opens no connection to send one.
+    has_committed: AtomicBool,
 }
 
 fn payload(tag: &str, targets: &WakeTargets) -> String {
@@ -276,7 +272,7 @@ impl Sending {
     /// transactions, because the store cannot see when those transactions commit.
     async fn run(self: Arc<Self>) {
         let mut connection: Option<PgConnection> = None;
-        let mut repeats = Repeats::new(NOTIFY_INTERVAL);
+        let mut repeats = Repeats::default();
         loop {
             let is_new = match repeats.wait(instant()) {
                 None => {

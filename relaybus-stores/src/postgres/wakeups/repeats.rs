@@ -9,6 +9,7 @@
 
 use std::time::{Duration, Instant};
 
+use super::NOTIFY_INTERVAL;
 use crate::waking::WakeTargets;
 
 /// The longest wait between two repeated wake-ups for a recent publish, whose transaction may not have committed yet.
@@ -21,8 +22,8 @@ const REPEATS_PER_AGE: u32 = 8;
 const MAX_AGE: Duration = Duration::from_secs(60);
 
 /// The wake-up targets (handlers and lanes) whose publishing transactions may still be open, and when to repeat them.
+#[derive(Default)]
 pub(crate) struct Repeats {
-    first_wait: Duration,
     /// The wait until the wake-ups in `recent` are repeated, or `None` if there are none. It doubles while nothing new
     /// is published.
     wait: Option<Duration>,
@@ -50,15 +51,6 @@ struct Old {
 }
 
 impl Repeats {
-    pub(crate) fn new(first_wait: Duration) -> Self {
-        Self {
-            first_wait,
-            wait: None,
-            recent: Vec::new(),
-            old: Vec::new(),
-        }
-    }
-
     /// The time until the next repeated wake-up, or `None` if none is left. The store repeats wake-ups because it cannot
     /// see when the application commits a transaction of its own.
     pub(crate) fn wait(&self, now: Instant) -> Option<Duration> {
@@ -77,7 +69,7 @@ impl Repeats {
         now: Instant,
     ) -> WakeTargets {
         if !uncommitted.is_empty() {
-            self.wait = Some(self.first_wait);
+            self.wait = Some(NOTIFY_INTERVAL);
             self.recent.push(Recent {
                 targets: uncommitted,
                 since: now,
@@ -136,12 +128,12 @@ mod tests {
     use super::*;
     use crate::background::instant;
 
-    const INTERVAL: Duration = Duration::from_millis(10);
+    const INTERVAL: Duration = NOTIFY_INTERVAL;
 
     /// Publishes for handler 1 at the start, and then `later` times for handler 2, one `gap` apart. Returns the times
     /// of the notifications for handler 1.
     fn announcements(mut later: u32, gap: Duration) -> Vec<Duration> {
-        let (start, mut repeats) = (instant(), Repeats::new(INTERVAL));
+        let (start, mut repeats) = (instant(), Repeats::default());
         repeats.take(WakeTargets::from_text("00000001:00"), true, start);
         let (mut now, mut next, mut times) = (start, start + gap, vec![Duration::ZERO]);
         loop {

@@ -18,12 +18,12 @@ use relaybus::Result;
 use relaybus::store::{ClaimRequest, TurnRequest};
 
 use super::result::{Completions, TurnResult};
-use super::statement::{ids_of, int, key_binds, named_keys, read_picked, running_keys, scan_binds};
+use super::statement::{ids_of, key_binds, named_keys, read_picked, running_keys, scan_binds};
 use crate::postgres::dispatch::Sessions;
 use crate::postgres::dispatch::lease::session::{Held, PostgresSession};
 use crate::postgres::dispatch::scan::key_marks::Key;
 use crate::postgres::dispatch::scan::plan::{Cursor, HandlerScan, ScanPlan};
-use crate::postgres::encoding::args::Binds;
+use crate::postgres::encoding::args::{Binds, int};
 
 pub(super) enum Light {
     Claimed(Box<TurnResult>),

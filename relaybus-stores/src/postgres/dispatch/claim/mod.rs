@@ -53,7 +53,7 @@ use super::Sessions;
 use super::lease::rename::session_name;
 use super::lease::session::PostgresSession;
 use super::scan::plan::{Capacity, ClaimOptions, ScanPlan};
-use crate::postgres::encoding::args::{Binds, Time};
+use crate::postgres::encoding::args::{Binds, Time, claims_column};
 use crate::postgres::error::TURN;
 
 /// The most deliveries that a session may have in flight, which is as many ids as fit into its row. At this limit a
@@ -361,8 +361,7 @@ impl Sessions {
         let Some(handler) = self.db.schema.known_handler(&lease.handler).await? else {
             return Ok(false);
         };
-        let (key, claims) = super::lease::session::columns_of(lease);
-        let text = if key.is_some() {
+        let text = if lease.key.is_some() {
             &self.db.sql.complete_keyed_by_index
         } else {
             &self.db.sql.complete_unkeyed_by_index
@@ -373,7 +372,7 @@ impl Sessions {
             .bind("handler", handler)
             .bind("due_at", Time::from(lease.due_at))
             .bind("id", lease.position)
-            .bind("claims", claims);
+            .bind("claims", claims_column(lease.token.claims));
         let rows = session.query(TURN, text, binds).await?;
         Ok(!rows.is_empty())
     }

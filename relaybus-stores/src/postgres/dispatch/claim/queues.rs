@@ -19,11 +19,11 @@ use sqlx::Row;
 use sqlx::postgres::PgRow;
 
 use super::result::{Completions, TurnResult};
-use super::statement::{int, long, read_picked};
+use super::statement::read_picked;
 use crate::postgres::dispatch::Sessions;
 use crate::postgres::dispatch::lease::session::PostgresSession;
 use crate::postgres::dispatch::scan::low_water_marks::{LowWaterMarks, NO_MARK};
-use crate::postgres::encoding::args::{Binds, Time};
+use crate::postgres::encoding::args::{Binds, Time, bigint, int};
 use crate::postgres::encoding::decode::{each_row, first_or_default};
 use crate::postgres::error::TURN;
 use crate::statements::Statement;
@@ -71,7 +71,7 @@ impl Sessions {
             if has_index {
                 binds = binds.bind("skipped", queues.skipped_tenants.as_slice());
             }
-            binds.bind("bytes", long(claim.bytes))
+            binds.bind("bytes", bigint(claim.bytes))
         };
         let statement: &Statement = match has_index {
             true => &self.db.sql.turn_queued,

@@ -17,7 +17,7 @@ use crate::postgres::dispatch::Sessions;
 use crate::postgres::dispatch::lease::session::PostgresSession;
 use crate::postgres::dispatch::scan::key_marks::Key;
 use crate::postgres::dispatch::scan::plan::{Cursor, HandlerScan, ScanPlan, ScanRange};
-use crate::postgres::encoding::args::{Binds, Tid, Time};
+use crate::postgres::encoding::args::{Binds, Tid, Time, bigint, int};
 use crate::postgres::encoding::decode::each_row;
 use crate::postgres::error::{TURN, store_error};
 use crate::statements::Statement;
@@ -245,7 +245,7 @@ pub(super) fn scan_binds(
         .bind("keyed_at", keyed_ats)
         .bind("keyed_id", keyed_ids)
         .bind("keyed_limit", int(keyed_limit))
-        .bind("bytes", long(claim.bytes))
+        .bind("bytes", bigint(claim.bytes))
 }
 
 /// Adds the binds for the keys that a claim must skip, which are `running` or paused, and for those that it looks up.
@@ -339,12 +339,4 @@ fn common_binds(
         .bind("expiry", request.renew.map(|at| session.row.expiry(at)))
         .bind("always", record);
     (number, binds, record)
-}
-
-pub(super) fn int(number: usize) -> i32 {
-    i32::try_from(number).unwrap_or(i32::MAX)
-}
-
-pub(super) fn long(number: usize) -> i64 {
-    i64::try_from(number).unwrap_or(i64::MAX)
 }

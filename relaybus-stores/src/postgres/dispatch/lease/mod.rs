@@ -15,7 +15,6 @@ mod row_location;
 pub(crate) mod session;
 pub(crate) mod takeover;
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use relaybus::store::{Lease, LeaseState, SessionRequest, TurnRequest};
@@ -24,12 +23,12 @@ use sqlx::Row;
 use sqlx::postgres::PgRow;
 
 use self::lanes::others_of;
-use self::session::{PostgresSession, SessionHandler, columns_of};
+use self::session::{PostgresSession, SessionHandler};
 use self::takeover::{BEGIN, LockedSession, ReleaseReason};
 use super::Sessions;
 use crate::lanes::sharing::OwnedLanes;
 use crate::postgres::connection::session_connection::SessionConnection;
-use crate::postgres::encoding::args::{Binds, Time, clock_number};
+use crate::postgres::encoding::args::{Binds, Time, claims_column, clock_number};
 use crate::postgres::encoding::decode::{each_row, first_or_default};
 use crate::postgres::error::store_error;
 use crate::postgres::wakeups::start_listening;
@@ -68,12 +67,8 @@ impl Sessions {
             .collect();
         handlers.sort_by_key(|own| own.id);
         let timeout = (request.lease / 3).clamp(MIN_TIMEOUT, MAX_TIMEOUT);
-        let mut connection = SessionConnection::new(
-            self.db.connections.login().clone(),
-            timeout,
-            Arc::clone(self.db.connections.link()),
-        )
-        .on_one_timeline();
+        let mut connection =
+            SessionConnection::new(&self.db.connections, timeout).on_one_timeline();
         self.release_failed_over(&mut connection, request.now)
             .await?;
         let mut session = PostgresSession::new(request.owner.clone(), connection, handlers);
@@ -193,14 +188,6 @@ impl Sessions {
         ))
     }
 
-    pub(crate) async fn close_session(
-        &self,
-        mut session: PostgresSession,
-        now: Timestamp,
-    ) -> Result<()> {
-        self.end_session(&mut session, now).await
-    }
-
     /// Releases the session's deliveries and lanes and deletes its row, in one transaction.
     pub(crate) async fn end_session(
         &self,
@@ -210,11 +197,7 @@ impl Sessions {
         let ended = self.end_on_own_timeline(session, now).await;
         match self.unless_lost(session, ended) {
             Err(Error::SessionLost) => {
-                let mut connection = SessionConnection::new(
-                    self.db.connections.login().clone(),
-                    MIN_TIMEOUT,
-                    Arc::clone(self.db.connections.link()),
-                );
+                let mut connection = SessionConnection::new(&self.db.connections, MIN_TIMEOUT);
                 self.release_failed_over(&mut connection, now).await
             }
             ended => ended,
@@ -262,7 +245,7 @@ impl Sessions {
         let Some(handler) = self.db.schema.known_handler(&lease.handler).await? else {
             return Ok(LeaseState::Gone);
         };
-        let (_, claims) = columns_of(lease);
+        let claims: i32 = claims_column(lease.token.claims);
         let found = self.row_of(LOOKING, handler, lease).await?;
         if let Some(row) = found.first() {
             let now: i32 = row.try_get_unchecked(0).map_err(failed)?;

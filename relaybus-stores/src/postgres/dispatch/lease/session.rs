@@ -24,7 +24,7 @@ use crate::postgres::dispatch::scan::horizon::Horizon;
 use crate::postgres::dispatch::scan::key_marks::KeyMarks;
 use crate::postgres::dispatch::scan::low_water_marks::LowWaterMarks;
 use crate::postgres::dispatch::scan::scanner::Scanner;
-use crate::postgres::encoding::args::{Binds, Tid, Time, claims_column, key_hash};
+use crate::postgres::encoding::args::{Binds, Tid, Time, key_hash};
 use crate::postgres::error::store_error;
 use crate::postgres::wakeups::liveness_lock::{LockIdentity, MissingLocks};
 use crate::statements::Statement;
@@ -361,10 +361,4 @@ pub(crate) struct VacuumState {
     pub(crate) key_marks: KeyMarks,
     /// The state of the surveys that only watch for changes, beside many blocked keys. Absent while there are `marks`.
     pub(crate) watch: Option<LowWaterMarks>,
-}
-
-/// Returns a lease's values for the columns `key` (the hash of its ordering key) and `claims` (its fencing counter).
-pub(crate) fn columns_of(lease: &Lease) -> (Option<i64>, i32) {
-    let key = lease.key.as_ref().map(|key| key_hash(key.as_str()));
-    (key, claims_column(lease.token.claims))
 }

@@ -32,13 +32,12 @@ use relaybus::{Error, Result, clock::Timestamp};
 use sqlx::Row;
 
 use super::Sessions;
-use super::lease::session::{PostgresSession, columns_of};
+use super::lease::session::PostgresSession;
 use crate::postgres::connection::handle::{PgColumn, PgHandle, RunError};
 use crate::postgres::connection::values::{PgValue, Values};
-use crate::postgres::encoding::args::{Tid, Time, key_hash};
+use crate::postgres::encoding::args::{Tid, Time, claims_column, key_hash};
 use crate::postgres::encoding::decode::first_or_default;
 use crate::postgres::error::store_error;
-use crate::postgres::transaction::unusable;
 
 const SETTLING: &str = "record the outcome of deliveries";
 
@@ -100,7 +99,7 @@ impl SettledRow {
         Self {
             id: lease.position,
             tid,
-            claims: columns_of(lease).1,
+            claims: claims_column(lease.token.claims),
             charge,
             dead,
             may_park: false,
@@ -316,8 +315,7 @@ impl Sessions {
         let Some(handler) = self.db.schema.claimed_handler(&lease.handler).await? else {
             return Ok(Settled::Gone);
         };
-        let (key, claims) = columns_of(lease);
-        let text = if key.is_some() {
+        let text = if lease.key.is_some() {
             &self.db.sql.complete_keyed
         } else {
             &self.db.sql.complete_unkeyed
@@ -328,12 +326,8 @@ impl Sessions {
         values.push("handler", PgValue::Int2(handler));
         values.push("due_at", PgValue::Time(Some(lease.due_at)));
         values.push("id", PgValue::Int8(Some(lease.position)));
-        values.push("claims", PgValue::Int4(claims));
-        if let Some(state) = handle.state()
-            && std::mem::replace(&mut state.call_in_progress, true)
-        {
-            return Err(unusable());
-        }
+        values.push("claims", PgValue::Int4(claims_column(lease.token.claims)));
+        handle.begin_call()?;
         let result = handle
             .run(
                 text,
