@@ -23,7 +23,7 @@ impl Backend for Assembly {
         capabilities.several_processes = true;
         capabilities.lists_newest_first = true;
         capabilities.purge_slack = super::retention::purge::SLACK;
-        capabilities.completion_history = self.db.sql.history();
+        capabilities.completion_history = self.db.options.history;
         capabilities.reports_commits = self.db.wakeups.can_watch();
         // SQLite runs write transactions one at a time, which satisfies every isolation level.
         capabilities.strictest_isolation = Some(IsolationLevel::Serializable);

@@ -325,7 +325,7 @@ impl SqliteStore {
         let fixed = self
             .db
             .sql
-            .all_fixed()
+            .all_fixed(&self.db.options)
             .into_iter()
             .map(|(name, one)| (name.to_owned(), one.clone()));
         let variants = variants
@@ -365,22 +365,10 @@ impl SqliteStore {
     async fn connect(builder: SqliteStoreBuilder) -> Result<Self> {
         builder.check()?;
         let path = Arc::new(options::resolve(&builder.path)?);
-        let sql = Sql::new(
-            &builder.prefix,
-            builder.history,
-            builder.scheduling,
-            builder.timers,
-        );
+        let sql = Sql::new(&builder);
         schema::setup::check_file(&path, &sql, schema::tables::Missing::Allowed).await?;
         let (options, sql) = (Arc::new(builder), Arc::new(sql));
-        let (writer, reader) = (options.connection(&path, false), options.reader(&path));
-        let connections = Arc::new(Connections::new(
-            path,
-            sql.clone(),
-            writer,
-            reader,
-            options.durability,
-        ));
+        let connections = Arc::new(Connections::new(path, sql.clone(), &options));
         let db = Arc::new(Db {
             wakeups: Wakeups::new(connections.clone()),
             schema: Schema::new(options.clone(), sql.clone(), connections.clone()),
@@ -426,7 +414,7 @@ impl SqliteStoreBuilder {
     /// `RELAYBUS_CONFIGURATION` when the table prefix is not valid.
     pub fn schema_sql(&self) -> Result<String> {
         self.check()?;
-        let sql = Sql::new(&self.prefix, self.history, self.scheduling, self.timers);
+        let sql = Sql::new(self);
         Ok(format!(
             "{}\n\nINSERT OR IGNORE INTO {}meta (name, value) VALUES ('schema_version', '{MINIMUM_READER}'), ('revision', '{REVISION}');\n",
             sql.setup.schema.text(),

@@ -9,6 +9,7 @@ use std::sync::Mutex;
 
 use smallvec::SmallVec;
 
+use super::options::SqliteStoreBuilder;
 use crate::background::lock;
 use crate::queue_sql;
 use crate::statements::{Statement, Templates, statements};
@@ -240,17 +241,15 @@ pub(super) struct Sql {
     texts: Templates,
     variant: Mutex<HashMap<VariantKey, Statement>>,
     prefix: String,
-    history: bool,
-    scheduling: bool,
-    has_timers: bool,
 }
 
 impl Sql {
-    pub(super) fn new(prefix: &str, history: bool, scheduling: bool, has_timers: bool) -> Self {
+    pub(super) fn new(options: &SqliteStoreBuilder) -> Self {
+        let prefix: &str = &options.prefix;
         let always = [
-            history.then_some("history"),
-            scheduling.then_some("scheduling"),
-            has_timers.then_some("with_timers"),
+            options.history.then_some("history"),
+            options.scheduling.then_some("scheduling"),
+            options.timers.then_some("with_timers"),
         ];
         let texts = Templates::new(
             &FILES,
@@ -268,21 +267,14 @@ impl Sql {
             setup: Setup::new(&texts),
             queues: Queues::new(&texts),
             timers: Timers::new(&texts),
-            scheduling,
-            has_timers,
             texts,
             variant: Mutex::default(),
             prefix: prefix.to_owned(),
-            history,
         }
     }
 
     pub(super) fn prefix(&self) -> &str {
         &self.prefix
-    }
-
-    pub(super) fn history(&self) -> bool {
-        self.history
     }
 
     /// Builds a statement from the SQL template `name`. `parts` says how many times to include each optional or
@@ -295,19 +287,15 @@ impl Sql {
     }
 
     /// Returns the statements that are not generated on demand, with their names, except those of the setup.
-    pub(super) fn all_fixed(&self) -> Vec<(&'static str, &Statement)> {
+    pub(super) fn all_fixed(
+        &self,
+        options: &SqliteStoreBuilder,
+    ) -> Vec<(&'static str, &Statement)> {
         let mut all = [self.fixed.all(), self.operate.all()].concat();
-        all.extend(self.queues.all().into_iter().filter(|_| self.scheduling));
-        all.extend(self.timers.all().into_iter().filter(|_| self.has_timers));
+        all.extend(self.queues.all().into_iter().filter(|_| options.scheduling));
+        all.extend(self.timers.all().into_iter().filter(|_| options.timers));
         all
     }
-}
-
-/// Chooses the optional sections of the SQL template `list`, so that it lists the deliveries of one status, or of every
-/// status if `status` is `all`.
-pub(super) fn statuses(status: &str) -> [Part; 5] {
-    ["pending", "processing", "completed", "dead", "all"]
-        .map(|part| (part, usize::from(part == status || status == "all")))
 }
 
 #[cfg(test)]
@@ -320,8 +308,10 @@ mod tests {
 
     #[test]
     fn every_template_is_used() {
-        let sql = Sql::new("relaybus_", true, true, true);
-        let fixed = [sql.all_fixed(), sql.setup.all()].concat();
+        let options = SqliteStoreBuilder::new("bus.db".into()).completion_history(true);
+        let options = options.scheduling(true).timers(true);
+        let sql = Sql::new(&options);
+        let fixed = [sql.all_fixed(&options), sql.setup.all()].concat();
         let mut used: Vec<Statement> = fixed.into_iter().map(|(_, sent)| sent.clone()).collect();
         for (_, template, parts) in variants::all(true) {
             used.push(sql.variant(template, &parts));

@@ -21,7 +21,8 @@ use sqlx::sqlite::SqliteConnectOptions;
 
 use self::fair_lock::FairLock;
 use self::neighbours::Neighbours;
-use self::writer::{Counters, Durability, Writer};
+use self::writer::{Counters, Writer};
+use super::options::SqliteStoreBuilder;
 use super::sql::Sql;
 
 /// SQLite's busy timeout: how long a statement waits while another connection holds the write lock.
@@ -48,21 +49,16 @@ pub(crate) struct Connections {
 }
 
 impl Connections {
-    pub(crate) fn new(
-        path: Arc<PathBuf>,
-        sql: Arc<Sql>,
-        options: SqliteConnectOptions,
-        reader_options: SqliteConnectOptions,
-        durability: Durability,
-    ) -> Self {
+    pub(crate) fn new(path: Arc<PathBuf>, sql: Arc<Sql>, options: &SqliteStoreBuilder) -> Self {
+        let reader_options: SqliteConnectOptions = options.reader(&path);
         let neighbours = Arc::new(Neighbours::new(&path));
         let gate = Arc::new(FairLock::new(&path, Arc::clone(&neighbours)));
         let database = Database::new(path.to_string_lossy());
         let counters = Arc::new(Counters::default());
         Self {
             writer: Writer::new(
-                options,
-                durability,
+                options.connection(&path, false),
+                options.durability,
                 Arc::clone(&gate),
                 Arc::clone(&counters),
                 database.clone(),

@@ -3,6 +3,7 @@
 use std::sync::atomic::Ordering;
 
 use relaybus::{Error, Result};
+use sqlx::FromRow;
 use sqlx::sqlite::{SqlitePool, SqliteRow};
 
 use super::Connections;
@@ -53,6 +54,16 @@ impl Connections {
         self.column(rows(&outcomes).iter().map(read).collect())
     }
 
+    /// Like [`Self::read_all`], but decodes each row as a tuple.
+    pub(crate) async fn read_as<T: for<'r> FromRow<'r, SqliteRow>>(
+        &self,
+        statement: &Statement,
+        binds: Binds,
+    ) -> Result<Vec<T>> {
+        self.read_all(statement, binds, |row| T::from_row(row))
+            .await
+    }
+
     /// Runs `calls` in order on the write connection, and returns the results of each. The first call must begin a
     /// transaction, and the last must commit it.
     pub(crate) async fn write(&self, what: &str, calls: Vec<Call>) -> Result<Vec<Vec<Outcome>>> {
@@ -69,6 +80,12 @@ impl Connections {
     ) -> Result<Vec<Outcome>> {
         let results = self.write(what, vec![Call::new(statement, binds)]).await?;
         Ok(results.into_iter().next().unwrap_or_default())
+    }
+
+    /// Takes the write lock and releases it at once, so that every earlier write has ended.
+    pub(crate) async fn await_writes(&self, what: &str) -> Result<()> {
+        let lock = Call::new(&self.sql.fixed.write_lock, Binds::default());
+        self.write(what, vec![lock]).await.map(drop)
     }
 
     /// Runs `calls` on the write connection between `BEGIN IMMEDIATE` and `COMMIT`, and returns the results of each.

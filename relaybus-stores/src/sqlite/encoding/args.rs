@@ -2,6 +2,7 @@
 
 use std::fmt::{self, Write};
 
+use relaybus::event::EventId;
 use sqlx::sqlite::SqliteArguments;
 use sqlx::{Arguments, Encode, Sqlite, Type};
 
@@ -60,6 +61,11 @@ pub(crate) fn integer(number: impl TryInto<i64>) -> i64 {
 /// Encodes strings as a JSON array.
 pub(crate) fn json_list<'a>(names: impl Iterator<Item = &'a str>) -> String {
     json_array(names.map(JsonText))
+}
+
+/// Returns the stored form of the ids, as a JSON array of hexadecimal strings.
+pub(crate) fn id_list<'a>(ids: impl Iterator<Item = &'a EventId>) -> String {
+    json_array(ids.map(|id| format!("\"{}\"", hex::encode(encode_id(id.as_str())))))
 }
 
 /// Builds a JSON array from values whose `Display` output is already valid JSON.

@@ -11,7 +11,7 @@ use super::Operator;
 use super::cursor::{PageCursor, page_of, rows_for};
 use super::rows::stored_event;
 use crate::ids::ranges_of;
-use crate::sqlite::encoding::args::{Binds, decode_id, encode_id, integer, json_array};
+use crate::sqlite::encoding::args::{Binds, decode_id, id_list, integer};
 
 /// The prefix of the pagination cursors of the newest-first event list. It lets the list reject another list's cursor.
 const NEWEST: &str = "e";
@@ -37,11 +37,6 @@ async fn by_id(store: &Operator, ids: &[EventId], limit: usize) -> Result<Vec<St
     store
         .fetch(&store.db.sql.operate.events_by_id, binds, stored_event)
         .await
-}
-
-/// Returns the stored form of the ids, as a JSON array of hexadecimal strings.
-pub(super) fn id_list<'a>(ids: impl Iterator<Item = &'a EventId>) -> String {
-    json_array(ids.map(|id| format!("\"{}\"", hex::encode(encode_id(id.as_str())))))
 }
 
 async fn by_prefix(store: &Operator, prefix: &str, limit: usize) -> Result<Vec<StoredEvent>> {

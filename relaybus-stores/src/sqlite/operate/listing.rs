@@ -19,26 +19,25 @@ use sqlx::Row;
 use sqlx::sqlite::SqliteRow;
 
 use super::Operator;
+use super::rows::event_id;
 use crate::sqlite::encoding::args::{Binds, decode_id, encode_id};
-use crate::sqlite::sql::statuses;
 use crate::statements::Statement;
 
 impl Operator {
     /// Builds the `list` statement for the status and the filters of `query`.
     fn list_of(&self, query: &DeliveryQuery) -> Statement {
-        let [pending, processing, completed, dead, all] = statuses(match query.status {
-            Some(DeliveryStatus::Pending) => "pending",
-            Some(DeliveryStatus::Processing) => "processing",
-            Some(DeliveryStatus::Completed) => "completed",
-            Some(DeliveryStatus::Dead) => "dead",
-            None => "all",
-        });
-        let by_handler = ("by_handler", usize::from(query.handler.is_some()));
-        let by_key = ("by_key", usize::from(query.key.is_some()));
-        let by_type = ("by_type", usize::from(query.event_type.is_some()));
+        let wants = |status| query.status.is_none_or(|wanted| wanted == status);
         let parts = [
-            pending, processing, completed, dead, all, by_handler, by_key, by_type,
+            ("pending", wants(DeliveryStatus::Pending)),
+            ("processing", wants(DeliveryStatus::Processing)),
+            ("completed", wants(DeliveryStatus::Completed)),
+            ("dead", wants(DeliveryStatus::Dead)),
+            ("all", query.status.is_none()),
+            ("by_handler", query.handler.is_some()),
+            ("by_key", query.key.is_some()),
+            ("by_type", query.event_type.is_some()),
         ];
+        let parts = parts.map(|(part, is_used)| (part, usize::from(is_used)));
         self.db.sql.variant("list", &parts)
     }
 
@@ -133,9 +132,7 @@ fn record(row: &SqliteRow) -> std::result::Result<(i64, DeliveryRecord), sqlx::E
     let id: &[u8] = row.try_get_unchecked(10)?;
     let event_type: String = row.try_get_unchecked(11)?;
     let created_at: i64 = row.try_get_unchecked(12)?;
-    let event_id = decode_id(id).ok_or_else(|| {
-        sqlx::Error::Decode("the stored event id is not in a format that this store writes".into())
-    })?;
+    let event_id: String = event_id(id)?;
     let key: Option<String> = row.try_get_unchecked(13)?;
     let lane = lane_of(order_key.as_deref().unwrap_or(&event_id));
     let id = DeliveryId::new(HandlerId::stored(handler), EventId::stored(event_id));

@@ -12,9 +12,8 @@ use sqlx::Row;
 use sqlx::sqlite::SqliteRow;
 
 use super::Operator;
-use super::events::id_list;
 use super::rows::delivery;
-use crate::sqlite::encoding::args::{Binds, JsonText, encode_id, integer, json_array};
+use crate::sqlite::encoding::args::{Binds, JsonText, encode_id, id_list, integer, json_array};
 
 pub(super) async fn deliveries(store: &Operator, ids: &[DeliveryId]) -> Result<Vec<Delivery>> {
     let binds = Binds::default().with("ids", id_list(ids.iter().map(DeliveryId::event_id)));

@@ -34,9 +34,7 @@ impl Operator {
 pub(super) fn delivery(row: &SqliteRow) -> sqlx::Result<Delivery> {
     let text = |name: &str| row.try_get::<Option<&str>, _>(name);
     let number = |name: &str| row.try_get::<Option<i64>, _>(name);
-    let event_id = decode_id(row.try_get("id")?).ok_or_else(|| {
-        sqlx::Error::Decode("the stored event id is not in a format that this store writes".into())
-    })?;
+    let event_id: String = event_id(row.try_get("id")?)?;
     let handler = HandlerId::stored(row.try_get("handler")?);
     let mut delivery = Delivery::new(
         DeliveryId::new(handler, EventId::stored(event_id)),
@@ -61,6 +59,12 @@ pub(super) fn delivery(row: &SqliteRow) -> sqlx::Result<Delivery> {
     delivery.position = row.try_get("seq")?;
     delivery.claims = row.try_get("claims")?;
     Ok(delivery)
+}
+
+/// Decodes the id of a delivery's event.
+pub(super) fn event_id(stored: &[u8]) -> sqlx::Result<String> {
+    let foreign = "the stored event id is not in a format that this store writes";
+    decode_id(stored).ok_or_else(|| sqlx::Error::Decode(foreign.into()))
 }
 
 /// Returns a session's original name. A session without a liveness lock stores its name with a trailing space, which

@@ -8,13 +8,12 @@ use relaybus::{Result, clock::Timestamp, event::EventId, registry::HandlerId};
 use sqlx::Row;
 use sqlx::sqlite::{SqliteConnection, SqliteRow};
 
-use super::events::id_list;
 use super::hand_over::hand_over;
 use super::pauses::{pause_binds, target_binds};
 use super::rows::dead_binds;
 use super::{Operator, parked};
 use crate::sqlite::connection::call::{Call, changes, first_row, run};
-use crate::sqlite::encoding::args::{Binds, encode_id, integer};
+use crate::sqlite::encoding::args::{Binds, encode_id, id_list, integer};
 use crate::sqlite::retention::purge::Deletes;
 
 pub(super) async fn apply(store: &Operator, step: &Step) -> Result<Record> {

@@ -17,8 +17,8 @@ use super::Operator;
 use super::cursor::PageCursor;
 use super::rows::handlers;
 use crate::ids::decode_id;
-use crate::sqlite::connection::call::{Call, first_row, rows, run};
-use crate::sqlite::encoding::args::{Binds, JsonText, integer, json_array};
+use crate::sqlite::connection::call::{Call, rows, run};
+use crate::sqlite::encoding::args::{Binds, JsonText, integer, json_array, json_list};
 use crate::statements::Statement;
 
 const CHANGING: &str = "change the subscriptions";
@@ -32,14 +32,9 @@ const SCAN: &str = "s";
 impl SubscriptionStore for Operator {
     fn version(&self) -> Answer<'_, i64> {
         Box::pin(async {
-            let found = self
-                .db
-                .connections
-                .read(&self.db.sql.operate.subscriptions_version, Binds::default())
-                .await?;
-            self.db
-                .connections
-                .column(first_row(&found).map_or(Ok(0), |row| row.try_get(0)))
+            let statement = &self.db.sql.operate.subscriptions_version;
+            let found = self.db.connections.read_as(statement, Binds::default());
+            Ok(found.await?.pop().map_or(0, |(version,)| version))
         })
     }
 
@@ -124,9 +119,7 @@ impl SubscriptionStore for Operator {
             let (mut types, mut since): (Option<String>, Option<i64>) = (None, None);
             match scan {
                 Scan::All => {}
-                Scan::Waiting(all) => {
-                    types = Some(json_array(all.iter().map(|one| JsonText(one.as_str()))))
-                }
+                Scan::Waiting(all) => types = Some(json_list(all.iter().map(EventType::as_str))),
                 Scan::Since(time) => since = Some(time.as_micros()),
                 Scan::CommittedAfter(_) => {
                     return Ok(Page {

@@ -18,7 +18,7 @@ use sqlx::sqlite::SqliteRow;
 
 use super::Retention;
 use crate::sqlite::connection::call::{Call, changes};
-use crate::sqlite::encoding::args::{Binds, decode_id, encode_id, integer, json_list};
+use crate::sqlite::encoding::args::{Binds, decode_id, id_list, integer};
 
 /// The number of events that `unerased_events` scans per page.
 const PAGE: usize = 2_000;
@@ -27,22 +27,14 @@ const TRANSACTION: usize = 128;
 
 impl Retention {
     pub(crate) async fn erase(&self, request: &EraseRequest<'_>) -> Result<u64> {
-        let ids: Vec<String> = request
-            .events
-            .iter()
-            .map(|id| hex::encode(encode_id(id.as_str())))
-            .collect();
         let of_events = || {
-            let ids = json_list(ids.iter().map(String::as_str));
             Binds::default()
-                .with("ids", ids)
+                .with("ids", id_list(request.events.iter()))
                 .with("headers", ERASED_HEADERS)
         };
         let binds = of_events().with("keeps_dead", request.keeps_dead);
         let (connections, sql) = (&self.db.connections, &self.db.sql.fixed);
-        let read = |row: &SqliteRow| Ok((row.try_get(0)?, row.try_get(1)?));
-        let finished = connections.read_all(&sql.finished_events, binds, read);
-        let finished: Vec<(i64, String)> = finished.await?;
+        let finished: Vec<(i64, String)> = connections.read_as(&sql.finished_events, binds).await?;
         let mut erased: u64 = 0;
         for events in finished.chunks(TRANSACTION) {
             let mut calls: Vec<Call> = Vec::with_capacity(events.len());

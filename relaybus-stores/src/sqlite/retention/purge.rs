@@ -132,12 +132,8 @@ impl Retention {
         let binds = Binds::default()
             .with("before", before.as_micros())
             .with("limit", integer(limit));
-        let read = |row: &SqliteRow| Ok((row.try_get(0)?, row.try_get(1)?));
-        let dead: Vec<(i64, String)> = self
-            .db
-            .connections
-            .read_all(&self.db.sql.fixed.purge_old_dead, binds, read)
-            .await?;
+        let statement = &self.db.sql.fixed.purge_old_dead;
+        let dead: Vec<(i64, String)> = self.db.connections.read_as(statement, binds).await?;
         let (mut calls, more) = (Vec::with_capacity(dead.len()), dead.len() >= limit);
         for (seq, handler) in dead {
             let binds = Binds::default()
@@ -196,13 +192,9 @@ impl Retention {
         let binds = Binds::default()
             .with("after", after)
             .with("before", before.as_micros());
-        let last =
-            self.db
-                .connections
-                .read_all(&self.db.sql.fixed.purge_skip_recent, binds, |row| {
-                    row.try_get(0)
-                });
-        Ok(last.await?.pop().unwrap_or(after))
+        let statement = &self.db.sql.fixed.purge_skip_recent;
+        let last = self.db.connections.read_as(statement, binds).await?.pop();
+        Ok(last.map_or(after, |(seq,)| seq))
     }
 
     /// Runs the deletes in transactions of up to `together` calls, then advances the purge's scan position.

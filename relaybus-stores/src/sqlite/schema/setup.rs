@@ -189,10 +189,7 @@ impl Schema {
         if !is_writable(self.connections.path()) {
             // Attempt a write to get SQLite's own error, which names the cause. SQLite rejects a write to a read-only
             // file without waiting for the write lock.
-            let lock = &self.sql.fixed.write_lock;
-            self.connections
-                .write_one("write", lock, Binds::default())
-                .await?;
+            self.connections.await_writes("write").await?;
         }
         self.connections.remember_file();
         Ok(())

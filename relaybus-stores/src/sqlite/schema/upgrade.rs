@@ -55,16 +55,10 @@ pub(crate) fn upgrade_from(sql: &Sql, marker: SchemaVersion) -> Option<&Statemen
 }
 
 impl Schema {
-    async fn settings(&self) -> Result<Vec<(String, i64)>> {
-        let statement = &self.sql.setup.settings;
-        Ok(numbers(
-            &self.connections.read(statement, Binds::default()).await?,
-        ))
-    }
-
     /// Fills the columns that an upgrade has added, unless that is already done.
     pub(crate) async fn backfill(&self) -> Result<()> {
-        if setting(&self.settings().await?, "backfill").is_none() {
+        let settings = (self.connections).read(&self.sql.setup.settings, Binds::default());
+        if setting(&numbers(&settings.await?), "backfill").is_none() {
             return Ok(());
         }
         self.backfill_moved().await?;
@@ -83,18 +77,16 @@ impl Schema {
                 .with("handler", handler.as_str())
                 .with("due_at", due_at)
                 .with("seq", seq);
-            let found = self
-                .connections
-                .read(&self.sql.setup.old_deliveries, after)
-                .await?;
-            if rows(&found).is_empty() {
+            let statement = &self.sql.setup.old_deliveries;
+            let found: Vec<(String, i64, i64, bool)> =
+                self.connections.read_as(statement, after).await?;
+            if found.is_empty() {
                 return Ok(());
             }
             let mut delayed: Vec<String> = Vec::new();
-            for row in rows(&found) {
+            for row in found {
                 let is_delayed: bool;
-                (handler, due_at, seq, is_delayed) =
-                    self.connections.column(FromRow::from_row(row))?;
+                (handler, due_at, seq, is_delayed) = row;
                 if is_delayed {
                     delayed.push(format!("[{},{due_at},{seq}]", JsonText(&handler)));
                 }

@@ -313,13 +313,7 @@ impl StoreTransaction for SqliteTransaction {
     }
 
     fn lend(&mut self, wanted: TypeId) -> Option<&mut (dyn Any + Send)> {
-        if wanted == TypeId::of::<Self>() {
-            return Some(self);
-        }
-        if wanted == TypeId::of::<SqliteConnection>() {
-            return Some(self.connection());
-        }
-        None
+        crate::lent::lend(self, wanted)
     }
 
     fn __savepoint(&mut self) -> BoxFuture<'_, Result<bool>> {

@@ -111,8 +111,8 @@ impl Sessions {
                     continue;
                 };
                 // Nothing is due for the other handlers then. Without them, the claim need not wait for the disk.
-                if session.transactional.contains(&due) {
-                    handlers.retain(|slots| session.transactional.contains(&slots.handler));
+                if session.request.transactional.contains(&due) {
+                    handlers.retain(|slots| session.request.transactional.contains(&slots.handler));
                 }
             }
             // Remove paused handlers again. In a session's first cycle, the list of pauses may have been loaded only
@@ -161,7 +161,7 @@ impl Sessions {
         handlers: &[&HandlerSlots],
     ) -> Result<Option<HandlerId>> {
         let mut handlers = handlers.to_vec();
-        handlers.sort_by_key(|slots| session.transactional.contains(&slots.handler));
+        handlers.sort_by_key(|slots| session.request.transactional.contains(&slots.handler));
         let call = statement::probe(self, session, now, &handlers);
         let connections = &self.db.connections;
         connections.counters().reads.fetch_add(1, Ordering::Relaxed);
@@ -201,7 +201,7 @@ impl Sessions {
         session.in_flight_uncertain = true;
         let mut claimed_for = plan.iter().flat_map(|plan| &plan.handlers);
         let may_be_undone = completed.is_empty()
-            && claimed_for.all(|slots| session.transactional.contains(&slots.handler));
+            && claimed_for.all(|slots| session.request.transactional.contains(&slots.handler));
         let needed = if may_be_undone {
             Durability::Normal
         } else {
@@ -321,7 +321,9 @@ impl SqliteSession {
                 .handlers
                 .iter()
                 .filter(|slots| self.may_claim(slots))
-                .filter(|slots| claim.queues.is_some() || !self.scheduled.contains(&slots.handler))
+                .filter(|slots| {
+                    claim.queues.is_some() || !self.request.scheduled.contains(&slots.handler)
+                })
                 .collect(),
             _ => Vec::new(),
         };

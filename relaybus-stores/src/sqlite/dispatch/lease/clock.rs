@@ -29,10 +29,8 @@ use std::time::{Duration, Instant};
 
 use relaybus::store::TurnRequest;
 use relaybus::{Result, clock::Timestamp};
-use sqlx::FromRow;
 
 use crate::background::elapsed_since;
-use crate::sqlite::connection::call::rows;
 use crate::sqlite::dispatch::Sessions;
 use crate::sqlite::encoding::args::Binds;
 
@@ -119,17 +117,8 @@ impl Sessions {
                     .with("jump_seq", jump.0)
                     .with("jump_time", jump.1.as_micros())
             };
-            let late = self
-                .db
-                .connections
-                .read(&self.db.sql.fixed.late, binds(soon))
-                .await?;
-            let flags = rows(&late).first().map(FromRow::from_row);
-            let (is_late, has_late_followers): (bool, bool) = self
-                .db
-                .connections
-                .column(flags.transpose())?
-                .unwrap_or_default();
+            let late = (self.db.connections).read_as(&self.db.sql.fixed.late, binds(soon));
+            let (is_late, has_late_followers): (bool, bool) = late.await?.pop().unwrap_or_default();
             if went_back || is_late || has_late_followers {
                 clock.recheck_until = Some(request.steady.after(RECHECK_PERIOD));
             }

@@ -19,10 +19,9 @@ impl Sessions {
     /// Returns the state of a lease after a commit with an unknown outcome. That commit may still be in progress, so
     /// this first takes the write lock, which waits for it.
     pub(crate) async fn inspect(&self, lease: &Lease) -> Result<LeaseState> {
-        let lock = &self.db.sql.fixed.write_lock;
         self.db
             .connections
-            .write_one("look up a delivery", lock, Binds::default())
+            .await_writes("look up a delivery")
             .await?;
         Ok(match self.locate(lease).await? {
             None => LeaseState::Gone,

@@ -139,10 +139,7 @@ impl Sessions {
                 overdue: Overdue::new(request.lease),
             },
             clock: ClockWatch::new(request.now),
-            after_crash: request.after_crash.clone(),
-            parking: request.parking.clone(),
-            scheduled: request.scheduled.clone(),
-            transactional: request.transactional.clone(),
+            request: request.clone(),
             paused: None,
         })
     }

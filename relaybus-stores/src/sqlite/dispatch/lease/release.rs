@@ -82,11 +82,8 @@ impl Sessions {
     ) -> Result<()> {
         // A claim whose future was dropped may still be running. Take the write lock once to wait for it, so that the
         // read below sees the rows that it claimed.
-        let lock = &self.db.sql.fixed.write_lock;
-        self.db
-            .connections
-            .write_one("record the outcome of deliveries", lock, Binds::default())
-            .await?;
+        let what: &str = "record the outcome of deliveries";
+        self.db.connections.await_writes(what).await?;
         let mut rows = self.rows_of(session.id).await?;
         {
             let held = self.held();

@@ -1,7 +1,7 @@
 //! The in-memory state of a dispatcher's session.
 
-use relaybus::store::{AfterCrash, PauseSet};
-use relaybus::{clock::Timestamp, registry::HandlerId};
+use relaybus::clock::Timestamp;
+use relaybus::store::{PauseSet, SessionRequest};
 use sqlx::sqlite::SqliteConnection;
 
 use super::clock::ClockWatch;
@@ -32,16 +32,8 @@ pub(crate) struct SqliteSession {
     pub(crate) takeover: TakeoverDelays,
     /// The session's past observations of the wall clock, with which it detects a backward jump.
     pub(crate) clock: ClockWatch,
-    /// The rules for deliveries that this session takes over: whether an attempt counts, and how long the retry is
-    /// delayed.
-    pub(crate) after_crash: AfterCrash,
-    /// The handlers whose dead letters block their keys.
-    pub(crate) parking: Vec<HandlerId>,
-    /// The handlers that use priorities or tenants. The session claims their deliveries only from the queues that the
-    /// dispatcher names, and leaves them out of ordinary claims.
-    pub(crate) scheduled: Vec<HandlerId>,
-    /// The handlers that run inside the transaction that completes their delivery. Their claims do not wait for the disk.
-    pub(crate) transactional: Vec<HandlerId>,
+    /// The request that opened the session, which holds its settings.
+    pub(crate) request: SessionRequest,
     /// The session's copy of the paused handlers and keys, which claims skip. It is `None` until the first dispatch
     /// cycle.
     pub(crate) paused: Option<PauseSet>,
@@ -90,6 +82,6 @@ impl TakeoverDelays {
 
 impl SqliteSession {
     pub(crate) fn parks(&self, handler: &str) -> bool {
-        self.parking.iter().any(|id| id.as_str() == handler)
+        self.request.parking.iter().any(|id| id.as_str() == handler)
     }
 }

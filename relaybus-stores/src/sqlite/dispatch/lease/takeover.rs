@@ -93,7 +93,7 @@ impl Sessions {
                 break;
             };
             match self
-                .take_over(&dead, &session.after_crash, request.now)
+                .take_over(&dead, &session.request.after_crash, request.now)
                 .await?
             {
                 TakeoverOutcome::ByOthers => break,
@@ -132,10 +132,10 @@ impl Sessions {
     /// deliveries until then, and no worker may be left to sweep.
     pub(crate) async fn take_over_ended(&self, now: Timestamp) -> Result<()> {
         let (statement, binds) = (&self.db.sql.operate.ended_sessions, Binds::default());
-        for row in rows(&self.db.connections.read(statement, binds).await?) {
+        for (id, owner) in self.db.connections.read_as(statement, binds).await? {
             let dead = DeadSession {
-                id: self.db.connections.column(row.try_get(0))?,
-                owner: self.db.connections.column(row.try_get(1))?,
+                id,
+                owner,
                 limit: 0,
                 is_fenced: true,
             };
