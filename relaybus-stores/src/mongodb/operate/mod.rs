@@ -59,6 +59,7 @@ use relaybus::store::{DeliveryId, DeliveryPage, DeliveryQuery, EventPage, EventQ
 use tokio::sync::Semaphore;
 
 use super::append::Publisher;
+use super::connection::Collection;
 use super::connection::commands::Commands;
 use super::db::Db;
 use super::dispatch::Sessions;
@@ -110,10 +111,6 @@ impl Operator {
     async fn read_dead_count(&self, range: &DeadRange, counting: Counting) -> Result<Count> {
         self.count("errors", dead::range_filter(range), counting)
             .await
-    }
-
-    async fn read_rate_limits(&self) -> Result<Vec<RateLimit>> {
-        self.sessions.list_rate_limits().await
     }
 
     async fn read_problems(&self, _now: Timestamp) -> Result<Vec<DatabaseProblem>> {
@@ -198,13 +195,7 @@ impl AdminStore for Operator {
     }
 
     fn has_timers(&self) -> Answer<'_, bool> {
-        Box::pin(async move {
-            Ok(!self
-                .schema
-                .indexes(self.db.connections.timers())
-                .await?
-                .is_empty())
-        })
+        Box::pin(async move { Ok(!self.schema.indexes(Collection::TIMERS).await?.is_empty()) })
     }
 
     fn step<'a>(&'a self, step: &'a Step) -> Answer<'a, Record> {

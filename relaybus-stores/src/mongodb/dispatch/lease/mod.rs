@@ -29,8 +29,7 @@ use relaybus::{Error, Result, clock::Timestamp};
 
 use super::Sessions;
 use crate::mongodb::connection::commands::Commands;
-use crate::mongodb::connection::lock;
-use document::SessionDocument;
+use crate::mongodb::connection::{Collection, lock};
 use heartbeat::Heartbeat;
 use session::{HeldRun, MongoSession};
 
@@ -55,15 +54,11 @@ impl Sessions {
             heartbeat.replace_lost_session(last_heartbeat);
         }
         let mut commands = self.commands(&session, "open a session");
-        let others = commands.fetch(vec![self.all_sessions()]).await?;
-        let others: Vec<SessionDocument> = others
-            .iter()
-            .map(|other| SessionDocument::read(other))
-            .collect();
+        let others = document::fetch(&mut commands, document::all_sessions()).await?;
         let opened = DateTime::from_millis(self.db.connections.now().await?.as_millis());
         let mut document = doc! {
             "_id": &session.owner, "t": session.document.statement_number, "own": session.bucket_ids(), "hf": [],
-            "x": session.expires_at.as_micros(), "ls": Timestamp::EPOCH.after(session.lease).as_micros(),
+            "x": session.expires_at.as_micros(), "ls": Timestamp::EPOCH.after(session.request.lease).as_micros(),
             "ck": takeover::own_clock(), "r": opened,
             "hs": request.handlers.iter().map(HandlerId::as_str).collect::<Vec<_>>(),
         };
@@ -79,9 +74,7 @@ impl Sessions {
         let mut ids = own.ids(&self.db.connections, &registry).await;
         ids.extend(registry.add_owner(&session.owner_name));
         document.insert("ss", ids);
-        commands
-            .write(doc! { "insert": self.db.connections.sessions(), "documents": [document] })
-            .await?;
+        commands.insert_one(Collection::SESSIONS, document).await?;
         drop(registry);
         lock(&self.lost_heartbeats).pop();
         session
@@ -151,7 +144,7 @@ impl Sessions {
         let statement = doc! { "q": { "_id": &session.owner, "t": { "$lt": session.document.statement_number } }, "u": change };
         let mut commands = self.commands(session, "record the session's claims and lease");
         if commands
-            .write_all("update", self.db.connections.sessions(), vec![statement])
+            .write_all("update", Collection::SESSIONS, vec![statement])
             .await?
             == 0
         {
