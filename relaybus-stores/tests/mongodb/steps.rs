@@ -260,3 +260,33 @@ async fn a_delayed_purge_keeps_an_event_that_got_a_new_delivery_meanwhile() {
     scene.proxy.deliver().await;
     assert!(scene.left().await.is_some());
 }
+
+/// A retry that becomes due during the step is claimed, so the step must end before the next one does.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_step_sends_no_more_commands_for_many_retries_than_for_few() {
+    let scene = Scene::new().await;
+    let mut commands: Vec<usize> = Vec::new();
+    // The first step also checks the setup.
+    for count in [2, 10, 100] {
+        let ids = Vec::from_iter((0..count).map(|number| format!("e{number}")));
+        scene
+            .next(ids.iter().map(|id| event(id).due(at(100))))
+            .await;
+        let delivery = |id: &String| DeliveryId::new(handler("h"), EventId::new(id).unwrap());
+        let ids = Vec::from_iter(ids.iter().map(delivery));
+        let admin = &scene.operator.parts().admin;
+        let found: Vec<Delivery> = admin.locate_deliveries(&ids).await.unwrap();
+        let change = |(index, one): (usize, Delivery)| match index % 2 {
+            0 => (Change::RunNow(Box::new(one)), at(10)),
+            _ => (Change::GiveUp(Box::new(one), "{}".into(), false), at(10)),
+        };
+        let step = Step {
+            changes: found.into_iter().enumerate().map(change).collect(),
+            ..step(Change::Discard(Vec::new()))
+        };
+        scene.proxy.take();
+        assert_eq!(admin.step(&step).await.unwrap().count, count);
+        commands.push(scene.proxy.take().len());
+    }
+    assert_eq!(commands[1], commands[2]);
+}

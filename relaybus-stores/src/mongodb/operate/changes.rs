@@ -10,7 +10,7 @@ use std::time::Duration;
 use mongodb::bson::{Bson, Document, RawDocumentBuf, doc};
 use relaybus::event::{EventId, Headers};
 use relaybus::registry::HandlerId;
-use relaybus::store::operate::Delivery;
+use relaybus::store::operate::{Change, Delivery};
 use relaybus::{Result, clock::Timestamp};
 
 use super::sessions::holders_of;
@@ -50,44 +50,39 @@ pub(super) async fn discard(
     remove_unhandled(commands, rows.collect()).await
 }
 
-pub(super) async fn run_now(
+/// Applies [`Change::RunNow`] and [`Change::GiveUp`], with as many commands for a page of them as for one. A longer transaction
+/// could conflict at every try, because workers claim the retries that become due meanwhile.
+pub(super) async fn change_retries(
     commands: &mut Commands<'_>,
-    delivery: &Delivery,
-    now: Timestamp,
+    changes: &[(Change, Timestamp)],
 ) -> Result<usize> {
-    let found = pending(commands, delivery).await?;
-    let Some(row) = found.filter(|row| row.due > now.as_micros()) else {
-        return Ok(0);
-    };
-    let due = doc! { due_field(row.key.as_ref()): now.as_micros() };
-    let change = doc! { "$set": due, "$unset": { "y": 1 }, "$inc": { "c": 1_i64 } };
-    commands
-        .update(vec![(doc! { "_id": row.id }, change)])
-        .await
+    let named = changes.iter().filter_map(|(change, _)| retry_of(change));
+    let found = unchanged(commands, named.collect()).await?;
+    let mut updates = Vec::new();
+    for (row, &(ref change, now)) in found.into_iter().zip(changes) {
+        let Some(row) = row.filter(is_pending) else {
+            continue;
+        };
+        let due: &str = due_field(row.key.as_ref());
+        let update = match change {
+            Change::GiveUp(one, error, true) => park_update(one.id.handler(), row.due, error, now),
+            Change::GiveUp(one, error, _) => dead_letter_update(one.id.handler(), due, error, now),
+            _ if row.due <= now.as_micros() => continue,
+            _ => {
+                doc! { "$set": { due: now.as_micros() }, "$unset": { "y": 1 }, "$inc": { "c": 1_i64 } }
+            }
+        };
+        updates.push((doc! { "_id": row.id }, update));
+    }
+    commands.update(updates).await
 }
 
-pub(super) async fn give_up(
-    commands: &mut Commands<'_>,
-    delivery: &Delivery,
-    error: &str,
-    parks: bool,
-    now: Timestamp,
-) -> Result<usize> {
-    let Some(row) = pending(commands, delivery).await? else {
-        return Ok(0);
-    };
-    let change = match parks {
-        true => park_update(delivery.id.handler(), row.due, error, now),
-        false => dead_letter_update(
-            delivery.id.handler(),
-            due_field(row.key.as_ref()),
-            error,
-            now,
-        ),
-    };
-    commands
-        .update(vec![(doc! { "_id": row.id }, change)])
-        .await
+/// The delivery of a change that [`change_retries`] applies.
+pub(super) fn retry_of(change: &Change) -> Option<&Delivery> {
+    match change {
+        Change::RunNow(one) | Change::GiveUp(one, ..) => Some(one),
+        _ => None,
+    }
 }
 
 pub(super) async fn deliver(
@@ -147,11 +142,6 @@ pub(super) async fn deliver(
     commands
         .update(id_parts(gains).into_iter().map(gain).collect())
         .await
-}
-
-async fn pending(commands: &mut Commands<'_>, delivery: &Delivery) -> Result<Option<Row>> {
-    let mut found = unchanged(commands, vec![delivery]).await?;
-    Ok(found.pop().flatten().filter(is_pending))
 }
 
 /// Reads the current document of each delivery. An entry is `None` if the delivery's position or claim counter has

@@ -14,7 +14,7 @@ use relaybus::store::{AfterCrash, StoreTransaction};
 
 use super::Operator;
 use super::again::deliver_again;
-use super::changes::{deliver, discard, give_up, is_dead, is_pending, requeue, run_now};
+use super::changes::{change_retries, deliver, discard, is_dead, is_pending, requeue, retry_of};
 use super::hand_over::hand_over;
 use crate::mongodb::connection::Collection;
 use crate::mongodb::connection::commands::{Commands, Query};
@@ -82,7 +82,9 @@ impl Operator {
 
     async fn change(&self, commands: &mut Commands<'_>, step: &Step) -> Result<Done> {
         let mut done = Done::default();
-        for &(ref change, now) in &step.changes {
+        let is_retry = |(change, _): &(Change, _)| retry_of(change).is_some();
+        for changes in step.changes.chunk_by(|a, b| is_retry(a) && is_retry(b)) {
+            let (ref change, now) = changes[0];
             let mut wakes: bool = true;
             let affected: usize = match change {
                 Change::Requeue(letters) => requeue(commands, letters, now).await?,
@@ -91,10 +93,7 @@ impl Operator {
                     discard(commands, letters, is_dead).await?
                 }
                 Change::DiscardPending(all) => discard(commands, all, is_pending).await?,
-                Change::RunNow(delivery) => run_now(commands, delivery, now).await?,
-                Change::GiveUp(one, error, parks) => {
-                    give_up(commands, one, error, *parks, now).await?
-                }
+                Change::RunNow(_) | Change::GiveUp(..) => change_retries(commands, changes).await?,
                 Change::Deliver(to, events) => deliver(commands, to, events, now).await?,
                 Change::DeliverAgain(to, ids) => deliver_again(commands, to, ids, now).await?,
                 Change::Pause(pause) => super::pauses::pause(commands, pause).await?,
