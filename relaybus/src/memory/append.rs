@@ -9,38 +9,9 @@ use smallvec::SmallVec;
 
 use super::state::{EventRow, Place, State};
 use crate::clock::Timestamp;
-use crate::envelope::{Envelope, RawPayload};
-use crate::event::{EventId, OrderingKey};
+use crate::event::EventId;
 use crate::handler_id::HandlerId;
 use crate::store::{AppendOutcome, ERASED_HEADERS, NewEvent, StoredCopy, lane_of};
-
-/// An event that is ready to be stored.
-#[derive(Debug)]
-pub(super) struct StagedEvent {
-    pub(super) event: Arc<Envelope<RawPayload>>,
-    pub(super) handlers: Arc<[HandlerId]>,
-    key: Option<OrderingKey>,
-    due_at: Timestamp,
-    now: Timestamp,
-}
-
-impl StagedEvent {
-    pub(super) fn new(event: NewEvent, now: Timestamp) -> Self {
-        let key = event.order_key().cloned();
-        Self {
-            event: Arc::new(event.envelope),
-            handlers: event.handlers,
-            key,
-            due_at: event.due_at,
-            now,
-        }
-    }
-
-    /// Whether `outcome` made something that can be claimed at once.
-    pub(super) fn is_due(&self, outcome: AppendOutcome) -> bool {
-        outcome.deliveries() > 0 && self.due_at <= self.now
-    }
-}
 
 impl State {
     /// The event that is stored under an id.
@@ -51,37 +22,41 @@ impl State {
 
     /// Stores an event. If its id is already stored, adds deliveries for the handlers that the stored event accepts.
     /// They get the stored event's position, so they come before every later event.
-    pub(super) fn append(&mut self, staged: &StagedEvent) -> AppendOutcome {
-        let known = self.ids.get(&staged.event.id).copied();
-        let position = known.unwrap_or_else(|| self.insert_event(staged));
+    ///
+    /// Also returns whether it added a delivery that can be claimed at once.
+    pub(super) fn append(&mut self, event: NewEvent, now: Timestamp) -> (AppendOutcome, bool) {
+        let known = self.ids.get(&event.envelope.id).copied();
+        let (handlers, due_at) = (event.handlers.clone(), event.due_at);
+        let position = known.unwrap_or_else(|| self.insert_event(event, now));
         let mut added = 0;
-        for handler in staged.handlers.iter() {
+        for handler in handlers.iter() {
             if self.accepts(self.events.get(&position), handler) {
                 let queue = self.queue_of(handler);
-                self.add_pending(Place { queue, position }, staged.due_at);
+                self.add_pending(Place { queue, position }, due_at);
                 added += 1;
             }
         }
-        match known {
+        let outcome: AppendOutcome = match known {
             None => AppendOutcome::Stored { deliveries: added },
             Some(_) => AppendOutcome::Known { added },
-        }
+        };
+        (outcome, added > 0 && due_at <= now)
     }
 
-    fn insert_event(&mut self, staged: &StagedEvent) -> i64 {
-        let event = staged.event.clone();
-        let key = staged.key.clone();
+    fn insert_event(&mut self, new: NewEvent, now: Timestamp) -> i64 {
+        let key = new.order_key().cloned();
+        let event = Arc::new(new.envelope);
         let lane = lane_of(key.as_ref().map_or(event.id.as_str(), |key| key.as_str()));
         self.last_position += 1;
         self.ids.insert(event.id.clone(), self.last_position);
-        self.newest = self.newest.max(Some(staged.now));
+        self.newest = self.newest.max(Some(now));
         let row = EventRow {
             event,
             key,
             lane,
             commit: self.last_position,
-            stored_at: staged.now,
-            due_at: staged.due_at,
+            stored_at: now,
+            due_at: new.due_at,
             completed_at: None,
             handlers: SmallVec::new(),
             removed: Vec::new(),

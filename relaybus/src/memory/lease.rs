@@ -76,11 +76,8 @@ impl State {
     /// As [`State::fence`], for a write of `session`, which may only settle its own.
     pub(super) fn fence_for(&self, session: i64, lease: &Lease) -> Result<Place, Settled> {
         let place = self.fence(lease)?;
-        if lease.token.epoch == session {
-            Ok(place)
-        } else {
-            Err(Settled::Lost)
-        }
+        (lease.token.epoch == session).ok_or(Settled::Lost)?;
+        Ok(place)
     }
 
     pub(super) fn inspect(&self, lease: &Lease) -> LeaseState {
@@ -94,19 +91,15 @@ impl State {
     /// Takes over every other session that expired. Returns how many.
     ///
     /// No skew margin: every session of this store is judged by the steady time of one process.
-    pub(super) fn take_over_expired(
-        &mut self,
-        own: i64,
-        after_crash: &AfterCrash,
-        request: &TurnRequest<'_>,
-    ) -> usize {
+    pub(super) fn take_over_expired(&mut self, own: i64, request: &TurnRequest<'_>) -> usize {
         let expired = |(&id, row): (&i64, &SessionRow)| {
             let lives = id == own || request.living.contains(&row.owner);
             (!lives && row.expires_at <= request.steady).then_some(id)
         };
         let victims: Vec<i64> = self.sessions.iter().filter_map(expired).collect();
+        let after_crash: AfterCrash = self.sessions[&own].after_crash.clone();
         for &victim in &victims {
-            self.take_over(victim, after_crash, request.now);
+            self.take_over(victim, &after_crash, request.now);
         }
         victims.len()
     }

@@ -77,7 +77,6 @@ pub use transaction::MemoryTransaction;
 use std::fmt;
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 
-use append::StagedEvent;
 use state::State;
 use subscriptions::OpenPublishers;
 use timers::Timers;
@@ -88,8 +87,8 @@ use crate::event::EventId;
 use crate::store::operate::{Answer, Page};
 use crate::store::timers::{StoredTimer, TimerFound, TimerQuery, TimerWrite, unsupported};
 use crate::store::{
-    AfterCrash, AppendBatch, Appended, Backend, Capabilities, Completed, EraseRequest, EventStore,
-    Family, Lease, LeaseState, Outbox, Parts, PurgeRequest, Purged, RetentionStore, SessionRequest,
+    AppendBatch, Appended, Backend, Capabilities, Completed, EraseRequest, EventStore, Family,
+    Lease, LeaseState, Outbox, Parts, PurgeRequest, Purged, RetentionStore, SessionRequest,
     Settled, Settlement, StoreSession, TransactionOptions, Turn, TurnRequest, TypeRef, Verdict,
     WakeUp, WatchGuard, Watchers,
 };
@@ -180,20 +179,6 @@ struct MemoryParts {
     shared: Arc<Shared>,
 }
 
-impl MemoryParts {
-    fn check_environment(&self) -> Result<()> {
-        let environment = std::env::var_os(ENVIRONMENT_VARIABLE);
-        let is_production = environment.is_some_and(|value| value == PRODUCTION);
-        if is_production && !self.shared.lock().allow_in_production {
-            return Err(Error::configuration(format!(
-                "`{ENVIRONMENT_VARIABLE}` is `{PRODUCTION}`, but the in-memory store loses every event when the \
-                 process exits: use a database store, or call `allow_in_production`"
-            )));
-        }
-        Ok(())
-    }
-}
-
 /// Names the environment the process runs in.
 const ENVIRONMENT_VARIABLE: &str = "RELAYBUS_ENV";
 /// The environment in which the store refuses to start.
@@ -221,7 +206,6 @@ impl Shared {
 struct MemorySession {
     shared: Arc<Shared>,
     id: i64,
-    after_crash: AfterCrash,
     _liveness: Arc<()>,
 }
 
@@ -311,11 +295,21 @@ impl Backend for MemoryParts {
     }
 
     fn setup(&self) -> Answer<'_, ()> {
-        Box::pin(async move { self.check_environment() })
+        self.answer(|state| {
+let environment = std::env::var_os(ENVIRONMENT_VARIABLE);
+let is_production = environment.is_some_and(|value| value == PRODUCTION);
+if is_production && !state.allow_in_production {
+return Err(Error::configuration(format!(
+                    "`{ENVIRONMENT_VARIABLE}` is `{PRODUCTION}`, but the in-memory store loses every event when the \
+                     process exits: use a database store, or call `allow_in_production`"
+)));
+}
+Ok(())
+})
     }
 
     fn verify(&self) -> Answer<'_, ()> {
-        Box::pin(async move { self.check_environment() })
+        self.setup()
     }
 
     fn close(&self) -> Answer<'_, ()> {
@@ -328,19 +322,14 @@ impl Backend for MemoryParts {
 impl Outbox for MemoryParts {
     fn append_alone<'a>(&'a self, batch: &'a AppendBatch) -> Answer<'a, Appended> {
         Box::pin(async move {
-            let staged: Vec<StagedEvent> = batch
-                .events
-                .iter()
-                .map(|event| StagedEvent::new(event.clone(), batch.now))
-                .collect();
             let mut is_due = false;
-            let mut outcomes = Vec::with_capacity(staged.len());
+            let mut outcomes = Vec::with_capacity(batch.events.len());
             let mut state = self.shared.lock();
             state.check_version(batch)?;
             batch.check_ids(|id| state.copy_of(id))?;
-            for event in &staged {
-                let outcome = state.append(event);
-                is_due |= event.is_due(outcome);
+            for event in &batch.events {
+                let (outcome, adds_due) = state.append(event.clone(), batch.now);
+                is_due |= adds_due;
                 outcomes.push(outcome);
             }
             drop(state);
@@ -361,7 +350,6 @@ impl Outbox for MemoryParts {
             Ok(Box::new(MemorySession {
                 shared: self.shared.clone(),
                 id,
-                after_crash: request.after_crash.clone(),
                 _liveness: liveness,
             }) as Box<dyn StoreSession>)
         })
@@ -386,7 +374,7 @@ impl Outbox for MemoryParts {
 impl StoreSession for MemorySession {
     fn turn<'a>(&'a mut self, request: &'a TurnRequest<'a>) -> Answer<'a, Turn> {
         Box::pin(async move {
-            let turn = self.shared.lock().turn(self, request)?;
+            let turn = self.shared.lock().turn(self.id, request)?;
             if turn.taken_over > 0 {
                 self.shared.watchers.wake();
             }
@@ -445,24 +433,24 @@ impl RetentionStore for MemoryParts {
 
 impl State {
     /// `finished` needs nothing here: a commit that completed a delivery has freed it already.
-    fn turn(&mut self, session: &MemorySession, request: &TurnRequest<'_>) -> Result<Turn> {
-        let (session, after_crash) = (session.id, &session.after_crash);
+    fn turn(&mut self, session: i64, request: &TurnRequest<'_>) -> Result<Turn> {
         if !self.sessions.contains_key(&session) {
             return Err(Error::SessionLost);
         }
         self.follow_the_clock(session, request.now);
         let mut turn = Turn::default();
-        turn.completed.extend(
-            request
-                .completed
-                .iter()
-                .map(|done| self.complete_for(session, done, request.now)),
-        );
+        for done in request.completed {
+            turn.completed
+                .push(match self.fence_for(session, &done.lease) {
+                    Ok(place) => self.complete(place, done, request.now),
+                    Err(settled) => settled,
+                });
+        }
         if let Some(expires_at) = request.renew {
             self.renew(session, expires_at);
         }
         if request.sweep {
-            turn.taken_over = self.take_over_expired(session, after_crash, request);
+            turn.taken_over = self.take_over_expired(session, request);
             let mut all = self.sessions.values();
             turn.has_unverified_peers = all.any(|row| Arc::strong_count(&row.liveness) == 1);
             turn.paused = Some(self.paused.targets());

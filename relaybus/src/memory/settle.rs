@@ -12,19 +12,6 @@ use crate::store::operate::{ErrorId, FAILURES_KEPT, Failure};
 use crate::store::{Completed, Lease, RunPart, Settled, Settlement, Verdict};
 
 impl State {
-    /// Completes a delivery that a session of its own sends.
-    pub(super) fn complete_for(
-        &mut self,
-        session: i64,
-        completed: &Completed,
-        now: Timestamp,
-    ) -> Settled {
-        match self.fence_for(session, &completed.lease) {
-            Ok(place) => self.complete(place, completed, now),
-            Err(settled) => settled,
-        }
-    }
-
     /// Completes a delivery whose lease stands.
     pub(super) fn complete(
         &mut self,

@@ -29,12 +29,20 @@ pub(super) struct Place {
 }
 
 /// The status of a delivery.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) enum Status {
+    #[default]
     Pending,
-    Processing { session: i64 },
-    Completed { at: Timestamp },
-    Dead { at: Timestamp, is_parked: bool },
+    Processing {
+        session: i64,
+    },
+    Completed {
+        at: Timestamp,
+    },
+    Dead {
+        at: Timestamp,
+        is_parked: bool,
+    },
 }
 
 impl Status {
@@ -50,7 +58,7 @@ impl Status {
 }
 
 /// One event for one handler.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub(super) struct Delivery {
     pub(super) queue: usize,
     pub(super) status: Status,
@@ -179,15 +187,6 @@ pub(super) struct Queue {
 }
 
 impl Queue {
-    fn new(handler: HandlerId) -> Self {
-        Self {
-            handler,
-            due: DueSet::default(),
-            keys: HashMap::new(),
-            counts: Counts::default(),
-        }
-    }
-
     /// The positions behind `position` in the run that holds it.
     pub(super) fn behind(&self, key: &OrderingKey, position: i64) -> SmallVec<i64, 8> {
         let run = self.keys.get(key).map_or(&[][..], |chain| &chain.run);
@@ -231,28 +230,15 @@ impl Queue {
         if let Some(status) = to {
             *self.counts.of(status) += 1;
         }
-        match key {
-            None => self.reindex_unkeyed(entry, from, to),
-            Some(key) => self.reindex_keyed(key, entry, from, to),
-        }
-    }
-
-    fn reindex_unkeyed(&mut self, entry: Due, from: Option<Status>, to: Option<Status>) {
-        if from == Some(Status::Pending) {
-            self.due.remove(&entry);
-        }
-        if to == Some(Status::Pending) {
-            self.due.insert(entry);
-        }
-    }
-
-    fn reindex_keyed(
-        &mut self,
-        key: &OrderingKey,
-        entry: Due,
-        from: Option<Status>,
-        to: Option<Status>,
-    ) {
+        let Some(key) = key else {
+            if from == Some(Status::Pending) {
+                self.due.remove(&entry);
+            }
+            if to == Some(Status::Pending) {
+                self.due.insert(entry);
+            }
+            return;
+        };
         let (due_at, position) = entry;
         let chain = match self.keys.get_mut(key) {
             Some(chain) => chain,
@@ -340,7 +326,12 @@ impl State {
             return queue;
         }
         let queue = self.queues.len();
-        self.queues.push(Queue::new(handler.clone()));
+        self.queues.push(Queue {
+            handler: handler.clone(),
+            due: DueSet::default(),
+            keys: HashMap::new(),
+            counts: Counts::default(),
+        });
         self.names.insert(handler.clone(), queue);
         queue
     }
@@ -361,13 +352,7 @@ impl State {
             queue,
             status,
             due_at,
-            attempts: 0,
-            claims: 0,
-            rejoins: false,
-            last_error: None,
-            error_id: None,
-            failures: Vec::new(),
-            is_announced: false,
+            ..Delivery::default()
         });
         let key = row.key.as_ref();
         if key.is_none() && !row.event.headers.is_empty() {

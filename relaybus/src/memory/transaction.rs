@@ -18,7 +18,6 @@ use std::sync::Arc;
 
 use smallvec::SmallVec;
 
-use super::append::StagedEvent;
 use super::state::State;
 use super::subscriptions::OpenPublisher;
 use super::timers::StagedTimers;
@@ -237,9 +236,8 @@ impl MemoryTransaction {
         self.timers.iter_mut().for_each(StagedTimers::commit);
         let mut is_due = false;
         for (event, now) in self.events {
-            let event = StagedEvent::new(event, now);
-            let outcome = state.append(&event);
-            is_due |= event.is_due(outcome);
+            let (_, adds_due) = state.append(event, now);
+            is_due |= adds_due;
         }
         for apply in self.on_commit {
             apply();
