@@ -10,9 +10,8 @@ use std::time::Duration;
 use super::access::{Actor, Level};
 use super::action::Action;
 use super::handle::Admin;
-use super::next_change::{NOTHING, NextChange};
 use super::plan::Plan;
-use super::records::{ActionRecord, Progress, Stage};
+use super::records::{ActionRecord, Changes, NOTHING, Progress, Stage};
 use super::selection::BATCH;
 use super::subscriptions::Retired;
 use crate::clock::Timestamp;
@@ -94,7 +93,7 @@ impl Admin {
             let mut progress = Progress::of(&record)?;
             (progress.place, progress.stopped) = (None, Some(why.clone()));
             (progress.stage, progress.updated_at) = (Stage::None, self.now().await?);
-            let change: NextChange = self.last_change(&mut progress, &record).await?;
+            let change: Changes = self.last_change(&mut progress, &record).await?;
             record = self.step(&progress, record.steps, change).await?;
         }
         Ok(Progress::of(&record)?.shown(&record))
@@ -155,12 +154,8 @@ impl Admin {
         &self,
         progress: &Progress,
         steps_before: u32,
-        change: NextChange,
+        changes: Changes,
     ) -> Result<Record> {
-        let changes: Vec<(Change, Timestamp)> = match change {
-            NextChange::One(change) => vec![(change, progress.updated_at)],
-            NextChange::Each(changes) => changes,
-        };
         let step = Step {
             plan: progress.plan.clone(),
             steps_before,
@@ -174,12 +169,12 @@ impl Admin {
 
     /// Returns the next change, and updates `progress` to the state after that change. `changed` is the number of rows
     /// that the action has changed so far.
-    async fn next_change(&self, progress: &mut Progress, changed: u64) -> Result<NextChange> {
+    async fn next_change(&self, progress: &mut Progress, changed: u64) -> Result<Changes> {
         // An operator who confirmed an empty plan saw no warnings about rows that have appeared since.
         if progress.planned == 0 && is_counted(&progress.action) {
-            return Ok(NextChange::One(NOTHING));
+            return Ok(progress.timed([NOTHING]));
         }
-        Ok(NextChange::One(match progress.action.clone() {
+        let change: Change = match progress.action.clone() {
             Action::Requeue { selection, .. } => {
                 let page = self.selected(&selection, progress.place.as_deref()).await?;
                 requeue(progress, page)
@@ -240,11 +235,12 @@ impl Admin {
             Action::Backfill { handler, since } | Action::BackfillAgain { handler, since } => {
                 return self.next_backfill_change(progress, &handler, since).await;
             }
-        }))
+        };
+        Ok(progress.timed([change]))
     }
 
     /// An operator's pause replaces that of an erasure, which would end by itself.
-    async fn next_pause(&self, progress: &Progress, target: PauseTarget) -> Result<NextChange> {
+    async fn next_pause(&self, progress: &Progress, target: PauseTarget) -> Result<Changes> {
         let is_replaced = |old: &Pause| old.target == target && old.is_of_erasure();
         let replaces: bool = self.pauses().await?.iter().any(is_replaced);
         let end: Option<Change> = replaces.then(|| Change::EndPause(target.clone()));
@@ -254,10 +250,7 @@ impl Admin {
             actor: progress.actor.clone(),
             reason: progress.reason.clone(),
         });
-        let changes = end.into_iter().chain([pause]);
-        Ok(NextChange::Each(
-            changes.map(|one| (one, progress.updated_at)).collect(),
-        ))
+        Ok(progress.timed(end.into_iter().chain([pause])))
     }
 
     /// Unsubscribes the old handler first, so that no new deliveries arrive for it afterwards.

@@ -50,7 +50,6 @@ mod handlers;
 mod key_scan;
 mod keys;
 mod names;
-pub(crate) mod next_change;
 pub(crate) mod overview;
 mod plan;
 mod problems;

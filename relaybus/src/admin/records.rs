@@ -11,7 +11,7 @@ use crate::clock::Timestamp;
 use crate::error::{Error, Result};
 use crate::event::EventType;
 use crate::redaction::HIDDEN;
-use crate::store::operate::{Delivery, Record};
+use crate::store::operate::{Change, Delivery, Record};
 use crate::store::{DeliveryId, DeliveryStatus, MAX_PAGE};
 
 /// An entry in the audit log: an admin action that has finished or is partly done.
@@ -186,7 +186,18 @@ pub(crate) enum Stage {
     Erasing,
 }
 
+/// The changes of an action's next step, each with the time at which it applies.
+pub(crate) type Changes = Vec<(Change, Timestamp)>;
+
+/// A change that writes only the audit log entry.
+pub(crate) const NOTHING: Change = Change::Discard(Vec::new());
+
 impl Progress {
+    /// Applies `changes` at the time of the current step.
+    pub(crate) fn timed(&self, changes: impl IntoIterator<Item = Change>) -> Changes {
+        Vec::from_iter(changes.into_iter().map(|one| (one, self.updated_at)))
+    }
+
     pub(crate) fn of(record: &Record) -> Result<Self> {
         let mut progress: Self = serde_json::from_str(&record.body).map_err(|_| {
             Error::configuration(format!(

@@ -4,9 +4,8 @@ use super::deliveries::Deliveries;
 use super::filters::{Retries, filter_of};
 use super::give_up::Parking;
 use super::handle::Admin;
-use super::next_change::NextChange;
 use super::plan::Plan;
-use super::records::Progress;
+use super::records::{Changes, Progress};
 use super::words::{counted, exactly};
 use crate::clock::Timestamp;
 use crate::error::Result;
@@ -142,9 +141,9 @@ impl Admin {
         &self,
         progress: &mut Progress,
         selection: &Retries,
-    ) -> Result<NextChange> {
+    ) -> Result<Changes> {
         let now: Timestamp = progress.updated_at;
-        let mut changes: Vec<(Change, Timestamp)> = Vec::new();
+        let mut changes: Changes = Vec::new();
         for retry in self.next_retries(progress, selection, Some(now)).await? {
             let last_due_at: Option<Timestamp> = progress.last_due_at;
             let due_at: Timestamp = progress.next_due_time();
@@ -156,7 +155,7 @@ impl Admin {
             progress.note_tried(&retry.id);
             changes.push((Change::RunNow(Box::new(retry)), due_at));
         }
-        Ok(NextChange::Each(changes))
+        Ok(changes)
     }
 
     pub(super) async fn next_give_up_retries(
@@ -164,12 +163,10 @@ impl Admin {
         progress: &mut Progress,
         selection: &Retries,
         release: bool,
-    ) -> Result<NextChange> {
+    ) -> Result<Changes> {
         let parking: Parking = self.parking(&selection.handler, release).await?;
         let retries: Vec<Delivery> = self.next_retries(progress, selection, None).await?;
-        let changes = retries
-            .into_iter()
-            .map(|retry| (parking.give_up(Box::new(retry)), progress.updated_at));
-        Ok(NextChange::Each(changes.collect()))
+        let give_up = |retry: Delivery| parking.give_up(Box::new(retry));
+        Ok(progress.timed(retries.into_iter().map(give_up)))
     }
 }

@@ -2,9 +2,8 @@
 
 use super::action::DeadLetters;
 use super::handle::Admin;
-use super::next_change::{NOTHING, NextChange};
 use super::plan::Plan;
-use super::records::{Progress, Stage};
+use super::records::{Changes, NOTHING, Progress, Stage};
 use super::selection::BATCH;
 use super::words::exactly;
 use super::workers::Worker;
@@ -181,7 +180,7 @@ impl Admin {
         progress: &mut Progress,
         retired: Retired<'_>,
         changed: u64,
-    ) -> Result<NextChange> {
+    ) -> Result<Changes> {
         let change = match progress.stage {
             Stage::Unsubscribing => {
                 self.remove_subscriptions(retired.handler, retired.event_type)
@@ -209,7 +208,7 @@ impl Admin {
                     .pending_page(retired, progress.place.as_deref())
                     .await?;
                 progress.place = page.next;
-                return Ok(NextChange::One(Change::DiscardPending(page.items)));
+                Change::DiscardPending(page.items)
             }
             Stage::DiscardingDead => {
                 let page = self
@@ -231,7 +230,7 @@ impl Admin {
                 NOTHING
             }
         };
-        Ok(NextChange::One(change))
+        Ok(progress.timed([change]))
     }
 
     /// Returns when no publisher creates deliveries for these subscriptions any more.

@@ -23,8 +23,7 @@ use std::time::Duration;
 
 use super::announce::{TIMEOUT, announce, edit};
 use super::terms::{is_registered, may_be_received};
-use crate::admin::next_change::{NOTHING, NextChange};
-use crate::admin::records::{Progress, Stage};
+use crate::admin::records::{Changes, NOTHING, Progress, Stage};
 use crate::admin::selection::BATCH;
 use crate::admin::words::{counted, time};
 use crate::admin::{Action, Actor, Admin, Plan};
@@ -248,7 +247,7 @@ impl Admin {
         progress: &mut Progress,
         handler: &HandlerId,
         since: Option<Timestamp>,
-    ) -> Result<NextChange> {
+    ) -> Result<Changes> {
         let target = PauseTarget {
             handler: handler.clone(),
             key: None,
@@ -263,10 +262,10 @@ impl Admin {
             Stage::Scanned => {
                 progress.stage = Stage::None;
                 progress.uncounted += u64::from(progress.owns_pause);
-                if progress.owns_pause {
-                    return Ok(NextChange::One(Change::EndPause(target)));
+                match progress.owns_pause {
+                    true => Change::EndPause(target),
+                    false => NOTHING,
                 }
-                NOTHING
             }
             _ => {
                 self.require_only_backfill(handler, &progress.plan).await?;
@@ -282,7 +281,7 @@ impl Admin {
                 })
             }
         };
-        Ok(NextChange::One(change))
+        Ok(progress.timed([change]))
     }
 
     /// Fixes the event types, and waits until neither publishers nor workers can interfere with the scan.
@@ -358,7 +357,7 @@ impl Admin {
         progress: &mut Progress,
         handler: &HandlerId,
         since: Option<Timestamp>,
-    ) -> Result<NextChange> {
+    ) -> Result<Changes> {
         let store = self.subscription_store();
         let page = store
             .scan_events(Scan::All, progress.place.as_deref(), BATCH)
@@ -401,15 +400,13 @@ impl Admin {
             .await?;
             ids.retain(|id| !foreign.contains(id));
         }
-        let mut changes = vec![(Change::Deliver(handler.clone(), ids), progress.updated_at)];
-        if !had.is_empty() {
-            let had: Vec<EventId> = had.into_iter().map(|event| event.id).collect();
-            changes.push((
-                Change::DeliverAgain(handler.clone(), had),
-                progress.updated_at,
-            ));
-        }
-        Ok(NextChange::Each(changes))
+        let had: Vec<EventId> = had.into_iter().map(|event| event.id).collect();
+        let again = (!had.is_empty()).then(|| Change::DeliverAgain(handler.clone(), had));
+        Ok(progress.timed(
+            [Change::Deliver(handler.clone(), ids)]
+                .into_iter()
+                .chain(again),
+        ))
     }
 
     /// Whether a route's backfill takes the events without a delivery whatever their source.

@@ -32,8 +32,7 @@ use self::scope::Scope;
 use self::work::Work;
 use super::action::Action;
 use super::handle::Admin;
-use super::next_change::NextChange;
-use super::records::{ActionRecord, Progress, Stage};
+use super::records::{ActionRecord, Changes, Progress, Stage};
 use super::words::{exactly, number};
 use crate::clock::Timestamp;
 use crate::error::{Error, Result};
@@ -350,7 +349,7 @@ impl Run<'_> {
                 (progress.stage, progress.continued_by) =
                     (Stage::None, Some(self.progress.actor.clone()));
                 progress.updated_at = self.progress.updated_at;
-                let change: NextChange = admin.last_change(&mut progress, &earlier).await?;
+                let change: Changes = admin.last_change(&mut progress, &earlier).await?;
                 admin.step(&progress, earlier.steps, change).await?;
             }
         }
@@ -396,7 +395,7 @@ impl Run<'_> {
             (progress.stage, progress.place, progress.updated_at) = (Stage::Erasing, None, now);
             update(&mut progress, &mut erasure);
             progress.erasure = Some(erasure);
-            let change = NextChange::Each(changes.iter().map(|one| (one.clone(), now)).collect());
+            let change = progress.timed(changes.iter().cloned());
             let after: Record = self
                 .admin
                 .step(&progress, self.record.steps, change)
@@ -441,17 +440,14 @@ impl Admin {
         &self,
         progress: &mut Progress,
         record: &Record,
-    ) -> Result<NextChange> {
+    ) -> Result<Changes> {
         if let Action::EraseKey { .. } = progress.action {
             progress
                 .erasure
                 .get_or_insert_default()
                 .skip_next_rows(record);
         }
-        let changes = self.ends_of_pauses(&progress.action).await?.into_iter();
-        Ok(NextChange::Each(
-            changes.map(|one| (one, progress.updated_at)).collect(),
-        ))
+        Ok(progress.timed(self.ends_of_pauses(&progress.action).await?))
     }
 
     /// Erases those of the events that have no delivery. Returns how many it has changed, and whether all are erased now.
