@@ -34,7 +34,7 @@ use crate::escaped::Escaped;
 use crate::event::OrderingKey;
 use crate::observe::Stage;
 use crate::reports::MINUTE;
-use crate::store::timers::{StoredTimer, TimerQuery};
+use crate::store::timers::{StoredTimer, TimerQuery, begin_for_timers};
 use crate::store::{AnyTransaction, AppendBatch, EventStore, StoreTransaction};
 
 const PAGE: usize = 100;
@@ -265,12 +265,7 @@ impl Pass<'_> {
     async fn fire(&self, timers: &[Due], lock_timeout: Duration) -> Result<Firing> {
         let (engine, began) = (self.engine, self.engine.clock.monotonic());
         let queues = lock_timeout > PAGE_LOCK_TIMEOUT;
-        let options = engine
-            .store
-            .backend()
-            .capabilities()
-            .timer_transaction(Some(lock_timeout));
-        let mut transaction: AnyTransaction = engine.store.begin(&options).await?;
+        let mut transaction = begin_for_timers(&engine.store, Some(lock_timeout)).await?;
         let firing: Result<Firing> =
             match self.take_and_append(&mut transaction, timers, queues).await {
                 Ok((batch, skipped)) => {

@@ -11,7 +11,7 @@ use crate::error::Result;
 use crate::event::{EventType, OrderingKey};
 use crate::publish::{check_timer_name, emptying};
 use crate::store::operate::{Count, Page, invalid_cursor};
-use crate::store::timers::{StoredTimer, TimerFound, TimerQuery, unsupported};
+use crate::store::timers::{StoredTimer, TimerFound, TimerQuery, begin_for_timers, unsupported};
 use crate::store::{DEFAULT_PAGE, EventStore, StoreTransaction};
 
 /// How many pages of cancelled timers one call skips.
@@ -165,10 +165,7 @@ impl Admin {
 
     /// Cancels a timer in a transaction of its own, and returns whether it was pending.
     pub(super) async fn cancel_alone(&self, name: &str, now: Timestamp) -> Result<bool> {
-        let mut transaction = self
-            .store
-            .begin(&self.store.backend().capabilities().timer_transaction(None))
-            .await?;
+        let mut transaction = begin_for_timers(&self.store, None).await?;
         let was_pending: bool = self
             .store
             .put_timer(&mut transaction, &emptying(name, now))

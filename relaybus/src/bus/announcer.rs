@@ -38,6 +38,7 @@ use crate::reports::MINUTE;
 use crate::store::announced::Announced;
 use crate::store::operate::bodies::{EVENTS_AT_ONCE as PAGE, read_one};
 use crate::store::operate::{Delivery, EventSearch, Existing, Listing};
+use crate::store::timers::begin_for_timers;
 use crate::store::{AppendBatch, EventStore, NewEvent, StateKind, StoreTransaction, is_erased};
 use crate::timers::{PAGE_LOCK_TIMEOUT, PART_LOCK_TIMEOUT, QUEUE_LOCK_TIMEOUT, is_contention};
 
@@ -283,9 +284,7 @@ impl Pass<'_> {
         });
         let mut batch = AppendBatch::new(events.collect(), now);
         let letters: Vec<&Delivery> = deaths.iter().map(|death| &death.dead).collect();
-        let capabilities = engine.store.backend().capabilities();
-        let options = capabilities.timer_transaction(Some(lock_timeout));
-        let mut transaction = engine.store.begin(&options).await?;
+        let mut transaction = begin_for_timers(&engine.store, Some(lock_timeout)).await?;
         let marked: Result<bool> = match engine.append_in(&mut transaction, &mut batch, &[]).await {
             Ok(()) => {
                 engine

@@ -439,13 +439,12 @@ impl State {
         }
         self.follow_the_clock(session, request.now);
         let mut turn = Turn::default();
-        for done in request.completed {
-            turn.completed
-                .push(match self.fence_for(session, &done.lease) {
-                    Ok(place) => self.complete(place, done, request.now),
-                    Err(settled) => settled,
-                });
-        }
+        let complete = |done: &Completed| match self.fence_for(session, &done.lease) {
+            Ok(place) => self.complete(place, done, request.now),
+            Err(settled) => settled,
+        };
+        turn.completed
+            .extend(request.completed.iter().map(complete));
         if let Some(expires_at) = request.renew {
             self.renew(session, expires_at);
         }

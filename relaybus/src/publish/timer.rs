@@ -8,7 +8,7 @@ use crate::clock::Timestamp;
 use crate::engine::{Appending, Engine, TimerBody};
 use crate::error::{Error, Result};
 use crate::handler_id::HandlerId;
-use crate::store::timers::{TimerFound, TimerWrite, unsupported};
+use crate::store::timers::{TimerFound, TimerWrite, begin_for_timers, unsupported};
 use crate::store::{AppendBatch, EventStore, HandleOf, NewEvent, StoreTransaction};
 use crate::text::check_name;
 
@@ -80,9 +80,7 @@ pub(super) async fn set<S: EventStore, H: HandleOf<S::Family> + ?Sized>(
     let mut run: u32 = 1;
     loop {
         let result = async {
-            let mut transaction = store
-                .begin(&store.parts().backend.capabilities().timer_transaction(None))
-                .await?;
+            let mut transaction = begin_for_timers(store, None).await?;
             let found: TimerFound = set_in(engine, store, &mut transaction, &write, batch).await?;
             transaction.commit().await?;
             Ok(found)

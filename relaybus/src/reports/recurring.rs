@@ -42,9 +42,7 @@ impl RecurringSchedule {
     }
 
     pub(crate) async fn all(store: &dyn StateStore) -> Result<Vec<Self>> {
-        let rows = store.read_state(StateKind::Recurring).await?.into_iter();
-        Ok(rows
-            .filter_map(|(_, body)| serde_json::from_str(&body).ok())
-            .collect())
+        let rows: Vec<(String, Self)> = store.load(StateKind::Recurring).await?;
+        Ok(rows.into_iter().map(|(_, row)| row).collect())
     }
 }

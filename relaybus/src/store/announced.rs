@@ -50,6 +50,5 @@ impl Announced {
 }
 
 async fn read<T: DeserializeOwned>(store: &dyn StateStore, kind: StateKind) -> Result<Option<T>> {
-    let stored: Option<(String, String)> = store.read_state(kind).await?.pop();
-    Ok(stored.and_then(|(_, body)| serde_json::from_str(&body).ok()))
+    Ok(store.load(kind).await?.pop().map(|(_, value)| value))
 }

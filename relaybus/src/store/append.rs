@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use super::operate::bodies::body_bytes;
 use crate::clock::Timestamp;
 use crate::envelope::{Envelope, RawPayload};
 use crate::error::{Error, Result};
@@ -131,11 +132,7 @@ impl NewEvent {
     /// Returns the combined size of the payload and the headers, in bytes.
     #[must_use]
     pub fn size(&self) -> usize {
-        let (payload, headers) = (&self.envelope.payload, &self.envelope.headers);
-        payload
-            .as_str()
-            .len()
-            .saturating_add(headers.as_json().len())
+        body_bytes(&self.envelope)
     }
 
     /// Returns the key that orders the event's deliveries, or `None` if the event has no key or is unordered.

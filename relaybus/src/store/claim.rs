@@ -7,6 +7,7 @@ use smallvec::SmallVec;
 
 use super::lease::Lease;
 use super::operate::PauseTarget;
+use super::operate::bodies::body_bytes;
 use super::pauses::RateLimit;
 use super::queues::{QueueClaim, QueueEntry, QueueId, QueueSearch};
 use super::settle::{Completed, Settled};
@@ -330,11 +331,7 @@ impl Claimed {
     /// Returns the combined size of the event's payload and headers, in bytes.
     #[must_use]
     pub fn bytes(&self) -> usize {
-        self.event
-            .payload
-            .as_str()
-            .len()
-            .saturating_add(self.event.headers.as_json().len())
+        body_bytes(&self.event)
     }
 
     /// Returns whether the handler may have seen this delivery before, because a worker claimed it earlier and did not

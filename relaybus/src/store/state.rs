@@ -1,5 +1,7 @@
 //! The store interface for the small records that buses need in order to work correctly, unlike the workers' reports.
 
+use serde::de::DeserializeOwned;
+
 use super::operate::{Answer, Existing};
 
 /// Keeps named records durably: a write that has returned survives the same failures as a published event. Any release may
@@ -48,5 +50,16 @@ impl dyn StateStore + '_ {
     ) -> crate::Result {
         let body: String = crate::text::ascii_json(value);
         self.write_state(kind, name, Some(&body), existing).await
+    }
+
+    /// Reads the records of `kind` with their names, and skips those that cannot be decoded.
+    pub(crate) async fn load<T: DeserializeOwned>(
+        &self,
+        kind: StateKind,
+    ) -> crate::Result<Vec<(String, T)>> {
+        let records = self.read_state(kind).await?.into_iter();
+        let decoded =
+            records.filter_map(|(name, body)| Some((name, serde_json::from_str(&body).ok()?)));
+        Ok(decoded.collect())
     }
 }

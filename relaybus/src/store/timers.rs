@@ -16,9 +16,9 @@
 
 use std::time::Duration;
 
-use super::{Capabilities, IsolationLevel, NewEvent, TransactionOptions};
+use super::{EventStore, IsolationLevel, NewEvent, TransactionOptions};
 use crate::clock::Timestamp;
-use crate::error::Error;
+use crate::error::{Error, Result};
 
 /// PostgreSQL ends the transaction of a frozen bus after this long, which releases its timers and keys. On MongoDB, a takeover
 /// or the server's own limit ends it. SQLite has no limit.
@@ -129,20 +129,21 @@ impl TimerQuery {
     }
 }
 
-impl Capabilities {
-    /// The options of a transaction that the bus opens to set, cancel or fire timers. It must see other transactions' commits,
-    /// whatever the database's default level is.
-    pub(crate) fn timer_transaction(&self, lock_timeout: Option<Duration>) -> TransactionOptions {
-        TransactionOptions {
-            isolation: self
-                .strictest_isolation
-                .map(|_| IsolationLevel::ReadCommitted),
-            budget: Some(TRANSACTION_TIMEOUT),
-            lock_timeout,
-            is_for_timers: true,
-            ..TransactionOptions::default()
-        }
-    }
+/// Begins a transaction of the bus's own that sets, cancels or fires timers. It must see other transactions' commits,
+/// whatever the database's default level is.
+pub(crate) async fn begin_for_timers<S: EventStore>(
+    store: &S,
+    lock_timeout: Option<Duration>,
+) -> Result<S::Transaction> {
+    let strictest = store.parts().backend.capabilities().strictest_isolation;
+    let options = TransactionOptions {
+        isolation: strictest.map(|_| IsolationLevel::ReadCommitted),
+        budget: Some(TRANSACTION_TIMEOUT),
+        lock_timeout,
+        is_for_timers: true,
+        ..TransactionOptions::default()
+    };
+    store.begin(&options).await
 }
 
 pub(crate) fn unsupported(store: &str) -> Error {

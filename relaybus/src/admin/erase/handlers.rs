@@ -136,15 +136,7 @@ impl Admin {
     }
 
     async fn markers(&self) -> Result<Vec<(String, Marker)>> {
-        let stored = self
-            .store
-            .state()
-            .read_state(StateKind::Erasure)
-            .await?
-            .into_iter();
-        Ok(stored
-            .filter_map(|(name, body)| Some((name, serde_json::from_str(&body).ok()?)))
-            .collect())
+        self.store.state().load(StateKind::Erasure).await
     }
 
     /// Each state has its own record, so that neither a retry nor a purge can undo `has_erased`.
