@@ -385,12 +385,9 @@ fn split(timers: Vec<Due>) -> Vec<Vec<Due>> {
 
 /// Whether the error can be that of a lock timeout or a write conflict.
 pub(crate) fn is_contention(error: &Error) -> bool {
-    matches!(
-        error,
-        Error::Store {
-            retryable: true,
-            ..
-        } | Error::SerializationFailure { .. }
-            | Error::TransactionTimeout { .. }
-    )
+    error.is_transient()
+        || matches!(
+            error,
+            Error::SerializationFailure { .. } | Error::TransactionTimeout { .. }
+        )
 }

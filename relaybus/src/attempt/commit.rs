@@ -47,11 +47,9 @@ pub(super) async fn commit(
 /// attempt is not counted.
 fn not_completed(engine: &Engine, error: Error) -> Ending<Error> {
     let conflict = fault_of(&error, &engine.store) == Some(StoreFault::Conflict);
-    match error {
-        Error::Store {
-            retryable: true, ..
-        } if !conflict => Ending::Impossible(error),
-        _ => Ending::Failed(error),
+    match error.is_transient() && !conflict {
+        true => Ending::Impossible(error),
+        false => Ending::Failed(error),
     }
 }
 

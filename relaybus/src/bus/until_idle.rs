@@ -70,7 +70,7 @@ impl Lifecycle {
             engine.subscribers.until_marked(false).await;
             let published = self.publish_due().await;
             let has_work = match self.has_work(&dispatchers, &previous, &mut expiries).await {
-                Err(Error::Store { retryable, .. }) if retryable => true,
+                Err(error) if error.is_transient() => true,
                 result => result?,
             };
             if has_work {

@@ -8,7 +8,6 @@ use base64::engine::general_purpose::STANDARD;
 use super::{Binding, Refusal};
 use crate::clock::Timestamp;
 use crate::envelope::{Envelope, Identity, RawPayload};
-use crate::error::Error;
 use crate::event::{EventId, EventType, OrderingKey};
 use crate::headers::Headers;
 use crate::trace::{TRACEPARENT, TRACESTATE};
@@ -171,11 +170,11 @@ impl<'m> Message<'m> {
         payload: &str,
         occurred_at: Option<Timestamp>,
     ) -> Result<Envelope, Refusal> {
-        let event_type =
-            EventType::new(event_type).map_err(|error| reason_of(error).for_type(event_type))?;
-        let id = EventId::new(id).map_err(reason_of)?;
+        let event_type = EventType::new(event_type)
+            .map_err(|error| Refusal::from(error).for_type(event_type))?;
+        let id = EventId::new(id)?;
         let payload = RawPayload::new(payload)
-            .map_err(|error| reason_of(error).for_type(event_type.as_str()))?;
+            .map_err(|error| Refusal::from(error).for_type(event_type.as_str()))?;
         let occurred_at = occurred_at
             .or(self.timestamp)
             .ok_or("neither the message nor the broker provides a timestamp for the event")?;
@@ -317,14 +316,14 @@ impl<'m> Message<'m> {
             return Ok(None);
         };
         let text = storable(key).map_or_else(|| STANDARD.encode(key), str::to_owned);
-        OrderingKey::new(text).map(Some).map_err(reason_of)
+        OrderingKey::new(text).map(Some).map_err(Refusal::from)
     }
 }
 
 /// Event headers from pairs of which some may have no name, which no event header lacks.
 pub(super) fn headers_of(pairs: Vec<(String, String)>) -> Result<Headers, Refusal> {
     let named = pairs.into_iter().filter(|(name, _)| !name.is_empty());
-    Headers::new(named).map_err(reason_of)
+    Headers::new(named).map_err(Refusal::from)
 }
 
 /// Whether a header belongs to the broker or the transport, and so is not a header of the event.
@@ -344,13 +343,6 @@ pub(super) fn non_empty(text: Option<&str>) -> Option<&str> {
 fn storable(bytes: &[u8]) -> Option<&str> {
     let text = std::str::from_utf8(bytes).ok()?;
     (!text.contains('\0')).then_some(text)
-}
-
-pub(super) fn reason_of(error: Error) -> Refusal {
-    match error {
-        Error::InvalidEnvelope { reason } => Refusal::new(reason),
-        other => Refusal::new(other.to_string()),
-    }
 }
 
 #[cfg(test)]

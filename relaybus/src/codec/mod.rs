@@ -197,7 +197,10 @@ impl From<serde_json::Error> for Refusal {
 /// Lets a codec use `?` when it creates an event's key or headers.
 impl From<Error> for Refusal {
     fn from(error: Error) -> Self {
-        message::reason_of(error)
+        match error {
+            Error::InvalidEnvelope { reason } => Self::new(reason),
+            other => Self::new(other.to_string()),
+        }
     }
 }
 

@@ -2,7 +2,7 @@
 
 use super::cloud_events::{self, CloudEvents};
 use super::json::{Object, Said, said};
-use super::message::{headers_of, non_empty, reason_of};
+use super::message::{headers_of, non_empty};
 use super::{Binding, Codec, Message, Refusal};
 use crate::clock::Timestamp;
 use crate::envelope::Envelope;
@@ -163,7 +163,7 @@ impl PlainJson {
         let occurred_at = self.occurred_at.as_ref().and_then(|pick| pick(message));
         let mut event = message.event(&id, event_type, message.text()?, occurred_at)?;
         if let Some(key) = found(self.key.as_ref(), message) {
-            event.key = Some(OrderingKey::new(key).map_err(reason_of)?);
+            event.key = Some(OrderingKey::new(key)?);
         }
         if let Some(source) = found(self.source.as_ref(), message) {
             event.set_source(source);

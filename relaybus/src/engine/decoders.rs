@@ -36,23 +36,15 @@ impl Decoders {
     }
 
     pub(crate) fn check(&self, rust_type: &str, event: &Envelope) -> Result {
-        match self
-            .0
-            .get(rust_type)
-            .map(|decode| guarded_sync(|| decode(event)))
+        let decode: Option<&DecodeFn> = self.0.get(rust_type);
+        if let Some(Err(mut error)) = decode.map(|decode| guarded_sync(|| decode(event)))
+            && let Error::EventValidation { reason, .. } = &mut error
         {
-            Some(Err(Error::EventValidation {
-                event_type,
-                reason,
-                source,
-            })) => Err(Error::EventValidation {
-                event_type,
-                reason: format!(
-                    "its handler could not read it back, because {reason}: check its serde attributes against the documentation of `relaybus::Event`"
-                ),
-                source,
-            }),
-            _ => Ok(()),
+            *reason = format!(
+                "its handler could not read it back, because {reason}: check its serde attributes against the documentation of `relaybus::Event`"
+            );
+            return Err(error);
         }
+        Ok(())
     }
 }

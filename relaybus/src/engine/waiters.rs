@@ -117,10 +117,7 @@ async fn check(engine: &Engine, sought: &[Sought], results: &[Results]) {
     let found = engine.store.admin().delivery_facts(sought).await;
     let found: Vec<_> = match found.map_err(Arc::new) {
         Ok(found) => found.into_iter().map(|one| Ok(one.outcome())).collect(),
-        Err(error)
-            if let Error::Store { retryable, .. } = *error
-                && retryable =>
-        {
+        Err(error) if error.is_transient() => {
             return tracing::debug!(error = %Escaped(&error), "could not check the awaited deliveries: the next poll tries again");
         }
         Err(error) => vec![Err(error); sought.len()],

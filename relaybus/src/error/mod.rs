@@ -401,32 +401,6 @@ impl Error {
     #[must_use]
     pub fn is_retryable(&self) -> bool {
         match self {
-            Self::Configuration { .. }
-            | Self::UnknownCatalogEvent { .. }
-            | Self::DuplicateRouteEvent { .. }
-            | Self::WireTypeCollision { .. }
-            | Self::WireTypesUnsupported { .. }
-            | Self::TransactionRequired { .. }
-            | Self::TransactionEnded { .. }
-            | Self::TransactionTimeout { .. }
-            | Self::TransactionIsolationConflict { .. }
-            | Self::LeaseLost
-            | Self::HandlerTimeout { .. }
-            | Self::DispatcherStopped
-            | Self::Lifecycle { .. }
-            | Self::DrainIncomplete { .. }
-            | Self::HandlerPanicked { .. }
-            | Self::ObserverPanicked { .. }
-            | Self::SessionLost
-            | Self::SubscriptionsChanged { .. }
-            | Self::EventIdTaken { .. }
-            | Self::Postponed { .. }
-            | Self::RateLimited { .. }
-            | Self::Seal { .. }
-            | Self::SerializationFailure { .. } => true,
-            // A store refusal (a payload too large, say) inside a handler may depend on the
-            // handler's own state.
-            Self::Store { .. } => true,
             // An error that a handler returned may carry one of ours inside, as a cause.
             Self::Handler { source } => {
                 let mut ours = causes(source.as_ref()).filter_map(Steering::of);
@@ -441,7 +415,15 @@ impl Error {
             | Self::Forbidden { .. }
             | Self::PayloadErased
             | Self::AttemptsExhausted { .. } => false,
+            // This includes every store error: a rejection inside a handler, such as of a payload that is too large, may
+            // depend on the handler's own state.
+            _ => true,
         }
+    }
+
+    /// Whether this is a store error after which the same call may succeed.
+    pub(crate) fn is_transient(&self) -> bool {
+        matches!(self, Self::Store { retryable, .. } if *retryable)
     }
 
     /// Returns the name of the error's class, such as `ConfigurationError`. Like the code, the name never changes.

@@ -12,7 +12,7 @@ use super::{ids, terms};
 use crate::admin::Admin;
 use crate::clock::Timestamp;
 use crate::engine::{Engine, HandlerSpec};
-use crate::error::{Error, Result};
+use crate::error::Result;
 use crate::handler_id::HandlerId;
 use crate::observe::Stage;
 use crate::registry::Backfill;
@@ -78,11 +78,7 @@ impl Manual {
         self.was_blocked.store(added.is_err(), Ordering::Relaxed);
         match added {
             // Usually a transaction is still open. The other handlers can run, and a later run continues.
-            Err(
-                error @ Error::Store {
-                    retryable: true, ..
-                },
-            ) => {
+            Err(error) if error.is_transient() => {
                 engine.observers.failure(Stage::Backfill, &error);
             }
             added => added?,

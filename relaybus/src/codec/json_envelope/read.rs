@@ -7,7 +7,7 @@ use super::write::{EVENT_ID, EVENT_TIME, is_header, is_transports};
 use crate::clock::Timestamp;
 use crate::clock::formats;
 use crate::codec::json::{self, Object, Said, said};
-use crate::codec::message::{headers_of, non_empty, reason_of};
+use crate::codec::message::{headers_of, non_empty};
 use crate::codec::wire_names::WireNames;
 use crate::codec::{Binding, Message, Refusal};
 use crate::envelope::Envelope;
@@ -51,7 +51,7 @@ fn event_of(found: &Found<'_>, event_type: &str) -> Result<Envelope, Refusal> {
     let mut event = message.event(&found.id()?, event_type, &payload, found.occurred_at()?)?;
     if mapping.is_mapped(Part::Key) {
         let key = found.text(Part::Key)?;
-        event.key = key.map(OrderingKey::new).transpose().map_err(reason_of)?;
+        event.key = key.map(OrderingKey::new).transpose()?;
     }
     if let Some(source) = found.text(Part::Source)? {
         event.set_source(source);
