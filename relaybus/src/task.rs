@@ -44,25 +44,9 @@ where
     tokio::spawn(future)
 }
 
-/// Aborts the task when dropped, so that no background task outlives its owner.
-#[derive(Debug)]
-pub(crate) struct AbortOnDrop(pub(crate) JoinHandle<()>);
-
-impl Drop for AbortOnDrop {
-    fn drop(&mut self) {
-        self.0.abort();
-    }
-}
-
 /// The random generator of a bus.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct Chance(Mutex<fastrand::Rng>);
-
-impl Default for Chance {
-    fn default() -> Self {
-        Self(Mutex::new(fastrand::Rng::new()))
-    }
-}
 
 impl Chance {
     /// A generator that always draws the same numbers.

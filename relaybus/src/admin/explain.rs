@@ -406,10 +406,7 @@ impl Facts {
 
     /// Ending the session alone would start the same attempt again.
     fn steps_to_stop(&self, running: &Delivery, session: &str) -> Vec<Action> {
-        let target = PauseTarget {
-            handler: running.id.handler().clone(),
-            key: running.key.clone(),
-        };
+        let target = PauseTarget::new(running.id.handler(), running.key.as_ref());
         let is_paused: bool = self.pauses.iter().any(|pause| pause.target == target);
         let steps = [
             Action::Pause(target.clone()),

@@ -211,10 +211,9 @@ impl Why {
                 .map(Action::release)
                 .collect(),
             Self::Paused(pause) => vec![Action::Resume(pause.target.clone())],
-            Self::RateLimited(limit) => vec![Action::Resume(PauseTarget {
-                handler: limit.handler.clone(),
-                key: None,
-            })],
+            Self::RateLimited(limit) => {
+                vec![Action::Resume(PauseTarget::new(&limit.handler, None))]
+            }
             Self::Later { .. } => vec![
                 Action::RunNow {
                     delivery: id.clone(),

@@ -4,6 +4,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 
 use tokio::sync::Notify;
+use tokio_util::task::AbortOnDropHandle;
 
 use super::announcer::Announcer;
 use super::reporter::Reporter;
@@ -20,7 +21,7 @@ use crate::panics::lock;
 use crate::registry::States;
 use crate::store::{EventStore, WatchGuard};
 use crate::subscriptions::worker;
-use crate::task::{self, AbortOnDrop};
+use crate::task;
 use crate::timers::Timers;
 use crate::transport::Inbox;
 
@@ -65,7 +66,7 @@ enum State {
 #[derive(Default)]
 pub(super) struct Running {
     pub(super) dispatchers: Vec<Dispatcher>,
-    pub(super) background: Vec<AbortOnDrop>,
+    pub(super) background: Vec<AbortOnDropHandle<()>>,
     pub(super) watch: Option<WatchGuard>,
     pub(super) reporting: Option<background::Reporting>,
 }

@@ -5,11 +5,12 @@
 //! query, so the task probes it with a small read, and only after a failure.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 use std::time::Duration;
 
 use tokio::sync::{Mutex, Notify};
 
+use crate::clock::micros;
 use crate::error::{Error, ErrorInfo};
 use crate::panics::lock;
 
@@ -17,7 +18,7 @@ use crate::panics::lock;
 #[derive(Debug, Default)]
 pub(crate) struct StoreAnswers {
     /// Microseconds of the monotonic clock at the last answer.
-    heard: AtomicU64,
+    heard: AtomicI64,
     is_silent: AtomicBool,
     silenced: Notify,
     /// Whether the last dispatch cycle failed.
@@ -29,10 +30,7 @@ pub(crate) struct StoreAnswers {
 
 impl StoreAnswers {
     pub(crate) fn answered(&self, now: Duration) {
-        self.heard.store(
-            u64::try_from(now.as_micros()).unwrap_or(u64::MAX),
-            Ordering::Relaxed,
-        );
+        self.heard.store(micros(now), Ordering::Relaxed);
         self.is_silent.store(false, Ordering::Relaxed);
     }
 
@@ -80,6 +78,6 @@ impl StoreAnswers {
     }
 
     pub(crate) fn heard_since(&self, then: Duration) -> bool {
-        !self.is_silent() && u128::from(self.heard.load(Ordering::Relaxed)) > then.as_micros()
+        !self.is_silent() && self.heard.load(Ordering::Relaxed) > micros(then)
     }
 }

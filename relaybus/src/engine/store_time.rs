@@ -14,7 +14,7 @@
 use std::sync::Mutex;
 use std::time::Duration;
 
-use crate::clock::Timestamp;
+use crate::clock::{Timestamp, micros};
 use crate::panics::lock;
 
 /// How old an answer may be for those who are not told the time with each turn.
@@ -88,10 +88,6 @@ impl StoreTime {
         });
         was_known
     }
-}
-
-fn micros(duration: Duration) -> i64 {
-    i64::try_from(duration.as_micros()).unwrap_or(i64::MAX)
 }
 
 #[cfg(test)]

@@ -42,10 +42,8 @@ impl PauseSet {
     #[must_use]
     pub fn targets(&self) -> Vec<PauseTarget> {
         let targets = self.0.iter().flat_map(|(handler, keys)| {
-            keys.iter().map(|key| PauseTarget {
-                handler: handler.clone(),
-                key: key.clone(),
-            })
+            keys.iter()
+                .map(|key| PauseTarget::new(handler, key.as_ref()))
         });
         targets.collect()
     }

@@ -248,10 +248,7 @@ impl Admin {
         handler: &HandlerId,
         since: Option<Timestamp>,
     ) -> Result<Changes> {
-        let target = PauseTarget {
-            handler: handler.clone(),
-            key: None,
-        };
+        let target = PauseTarget::new(handler, None);
         let change = match progress.stage {
             Stage::Paused => {
                 self.prepare_scan(progress, handler).await?;

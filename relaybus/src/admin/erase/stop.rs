@@ -76,10 +76,7 @@ impl Run<'_> {
     async fn missing_pauses(&self, heads: &[Delivery], since: Timestamp) -> Result<Vec<Change>> {
         let pauses: Vec<Pause> = self.admin.pauses().await?;
         let pause = |head: &Delivery| Pause {
-            target: PauseTarget {
-                handler: head.id.handler().clone(),
-                key: Some(self.scope.key.clone()),
-            },
+            target: PauseTarget::new(head.id.handler(), Some(&self.scope.key)),
             since,
             actor: Pause::ERASURE.to_owned(),
             reason: format!("action {}", self.record.number),

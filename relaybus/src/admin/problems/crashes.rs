@@ -183,10 +183,7 @@ fn name_suspects(mut problem: Problem, suspects: &[Delivery], scene: &Scene) -> 
             "the handler"
         };
         problem.need.detail += &format!("Pause {what} to end the crashes.");
-        return problem.fixed_by(Action::Pause(PauseTarget {
-            handler: handler.clone(),
-            key,
-        }));
+        return problem.fixed_by(Action::Pause(PauseTarget::new(handler, key.as_ref())));
     }
     problem.cause = Cause::PoisonPaused;
     problem.need.headline = format!("A suspected poison message is paused in {handler}");

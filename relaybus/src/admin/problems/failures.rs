@@ -111,10 +111,7 @@ impl Admin {
             fix.command()
         );
         let headline: String = format!("Most attempts of {handler} are failing");
-        let target = PauseTarget {
-            handler: handler.clone(),
-            key: None,
-        };
+        let target = PauseTarget::new(handler, None);
         Ok(
             Problem::of_handler(Cause::Failing, handler, headline, detail)
                 .counting(query)

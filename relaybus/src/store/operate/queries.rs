@@ -176,6 +176,12 @@ pub struct PauseTarget {
 }
 
 impl PauseTarget {
+    /// The target for one key of `handler`, or for the whole handler if `key` is `None`.
+    pub(crate) fn new(handler: &HandlerId, key: Option<&OrderingKey>) -> Self {
+        let (handler, key) = (handler.clone(), key.cloned());
+        Self { handler, key }
+    }
+
     /// Returns whether this target includes a delivery with the given handler and ordering key.
     #[must_use]
     pub fn covers(&self, handler: &HandlerId, key: Option<&OrderingKey>) -> bool {
