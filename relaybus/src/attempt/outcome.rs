@@ -5,9 +5,8 @@ use std::time::Duration;
 use super::guarded::Interrupted;
 use crate::cancel::CancelSource;
 use crate::error::{Error, ErrorInfo, Steering, Wait, causes};
-use crate::observe::AttemptInfo;
 use crate::panics::{dropped, guarded_sync};
-use crate::store::{AnyStore, Claimed, StoreFault};
+use crate::store::{AnyStore, StoreFault};
 
 /// How an attempt ended. `F` describes a failure: it is the error itself inside the slot, and a [`Failure`] summary
 /// outside it.
@@ -201,13 +200,6 @@ impl Ending {
     }
 }
 
-/// An attempt that ended.
-#[derive(Debug)]
-pub(crate) struct Outcome {
-    pub(crate) claimed: Claimed,
-    pub(crate) ending: Ending,
-}
-
 /// Precedes the error of an attempt whose transaction the database has aborted.
 const ABORTED: &str = "the database aborted the handler's transaction, which may have exceeded the server's time limit \
     (`transactionLifetimeLimitSeconds` on MongoDB) or ignored a failed operation: ";
@@ -238,10 +230,4 @@ pub(super) fn fault_of(error: &Error, store: &AnyStore) -> Option<StoreFault> {
             _ => Some(StoreFault::Conflict),
         }
     })
-}
-
-impl Outcome {
-    pub(crate) fn info(&self) -> AttemptInfo<'_> {
-        self.claimed.info()
-    }
 }

@@ -24,7 +24,7 @@ use super::{reports, secrets, send, transactional};
 use crate::engine::Kind;
 use crate::error::{Error, ErrorInfo, Wait};
 use crate::panics::{dropped, guarded_sync, panicked};
-use crate::store::{Claimed, DeliveryId};
+use crate::store::Claimed;
 use crate::trace;
 
 /// How long a delivery is postponed when only another version of its handler can take its event.
@@ -112,10 +112,7 @@ impl Runner<'_> {
 
     /// The error of the delivery's previous attempt, as JSON, unless the store does not return it soon.
     async fn stored_error(&self, claimed: &Claimed) -> Option<String> {
-        let ids = [DeliveryId::new(
-            self.spec.id.clone(),
-            claimed.event.id.clone(),
-        )];
+        let ids = [claimed.lease.delivery_id()];
         let store = self.engine.store.admin();
         let found = tokio::select! {
             biased;

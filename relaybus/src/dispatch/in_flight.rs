@@ -185,7 +185,6 @@ pub(super) struct Freed {
 pub(super) struct InFlight {
     runs: Vec<Option<ActiveRun>>,
     vacant: Vec<usize>,
-    active: usize,
     /// The number of slots that the runs occupy, except for the light ones.
     occupied: usize,
     light: usize,
@@ -230,7 +229,7 @@ impl InFlight {
     }
 
     pub(super) fn active(&self) -> usize {
-        self.active
+        self.runs.len() - self.vacant.len()
     }
 
     pub(super) fn spec(&self, handler: &HandlerId) -> Option<(usize, Arc<HandlerSpec>)> {
@@ -325,7 +324,6 @@ impl InFlight {
     }
 
     fn insert(&mut self, run: ActiveRun, new_slots: usize) -> usize {
-        self.active += 1;
         self.occupied += new_slots;
         self.bytes = self.bytes.saturating_add(run.bytes);
         self.handlers[run.handler].running += new_slots;
@@ -348,7 +346,6 @@ impl InFlight {
     pub(super) fn remove(&mut self, run: usize) -> Option<ActiveRun> {
         let mut removed = self.runs.get_mut(run)?.take()?;
         self.vacant.push(run);
-        self.active -= 1;
         self.bytes = self.bytes.saturating_sub(removed.bytes);
         if removed.is_light {
             self.light -= 1;
@@ -377,7 +374,7 @@ impl InFlight {
             run.orphaned = true;
             run.rest.clear();
         }
-        self.orphans = self.active;
+        self.orphans = self.active();
     }
 
     /// Whether an orphaned run is still executing for this subject, in which case its retry must wait.

@@ -6,8 +6,8 @@ use crate::engine::Engine;
 use crate::error::{Error, ErrorInfo};
 use crate::escaped::Escaped;
 use crate::observe::{
-    AttemptInfo, DeliveryCompleted, DeliveryDead, FailureCaught, Interest, LeaseLost, Observers,
-    RetryScheduled, Stage, log_attempt,
+    AttemptInfo, DeliveryCompleted, DeliveryDead, Interest, LeaseLost, Observers, RetryScheduled,
+    Stage, log_attempt,
 };
 use crate::store::Verdict;
 use crate::store::operate::{DeliveryOutcome, ErrorId};
@@ -134,12 +134,5 @@ pub(super) fn no_transaction(engine: &Engine, attempt: AttemptInfo<'_>, error: &
     if !health.has_failed() || health.warning.is_due(engine.clock.monotonic()) {
         return engine.observers.failure_of(attempt, stage, error);
     }
-    let report = FailureCaught {
-        stage,
-        error,
-        attempt: Some(attempt),
-    };
-    engine
-        .observers
-        .call(Interest::FAILURE, |observer| observer.failure(&report));
+    engine.observers.tell_failure(stage, error, Some(attempt));
 }

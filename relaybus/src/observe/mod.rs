@@ -238,7 +238,12 @@ impl Observers {
         self.tell_failure(Stage::Batch, error, Some(attempt));
     }
 
-    fn tell_failure(&self, stage: Stage, error: &Error, attempt: Option<AttemptInfo<'_>>) {
+    pub(crate) fn tell_failure(
+        &self,
+        stage: Stage,
+        error: &Error,
+        attempt: Option<AttemptInfo<'_>>,
+    ) {
         let report = &FailureCaught {
             stage,
             error,

@@ -1,7 +1,7 @@
 //! Processes the attempt results that slots report, turning each into a pending completion or failure.
 
 use super::DispatchLoop;
-use crate::attempt::{Decision, Ending, Judge, Judgement, Outcome, Trouble};
+use crate::attempt::{Decision, Ending, Judge, Judgement, Trouble};
 use crate::dispatch::completions::PendingCompletion;
 use crate::dispatch::failures::PendingFailure;
 use crate::dispatch::reports;
@@ -51,24 +51,20 @@ impl DispatchLoop {
 
     /// Decides what happens to the delivery after its attempt, and queues the resulting write.
     fn conclude(&mut self, report: Report) {
-        let Report {
-            run,
-            outcome,
-            unstarted,
-            last,
-            ..
-        } = report;
+        let (run, last, claimed) = (report.run, report.last, report.claimed);
         let Some(active) = self.in_flight.get_mut(run) else {
             return;
         };
         if active.orphaned {
-            self.orphan_ended(&outcome);
+            match report.ending {
+                Ending::Committed => reports::completed(&self.engine, claimed.info()),
+                _ => reports::lost(&self.engine.observers, claimed.info()),
+            }
             if last {
                 self.end_run(run);
             }
             return;
         }
-        let Outcome { claimed, ending } = outcome;
         let judge = Judge {
             spec: &active.spec,
             uncharged: &self.shared.uncharged,
@@ -76,7 +72,7 @@ impl DispatchLoop {
             now: &|| self.engine.now(),
             monotonic: &|| self.engine.clock.monotonic(),
         };
-        let decision = judge.decide(&claimed, ending);
+        let decision = judge.decide(&claimed, report.ending);
         note_health(&self.engine, &active.spec, &claimed, &decision);
         let is_chained = active.spec.is_chained();
         match decision {
@@ -104,23 +100,13 @@ impl DispatchLoop {
                 self.finished.push(claimed.lease);
             }
             Decision::Settle(judgement) => {
-                let behind = unstarted.into_iter().chain(active.rest.drain(..));
+                let behind = report.unstarted.into_iter().chain(active.rest.drain(..));
                 let rest = behind.map(|claimed| claimed.lease).collect();
                 return self.fail(run, claimed, judgement, rest);
             }
         }
         if last && is_chained {
             self.end_run(run);
-        }
-    }
-
-    /// Reports the result of an attempt whose session was lost.
-    fn orphan_ended(&self, outcome: &Outcome) {
-        let observers = &self.engine.observers;
-        match outcome.ending {
-            // Its commit was fenced by the token, so it came before the takeover.
-            Ending::Committed => reports::completed(&self.engine, outcome.info()),
-            _ => reports::lost(observers, outcome.info()),
         }
     }
 

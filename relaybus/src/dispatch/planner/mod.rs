@@ -103,7 +103,8 @@ impl Planner {
             .as_ref()
     }
 
-    /// Records a wake-up: new deliveries may be due. `handler` is `None` for all handlers.
+    /// Records that deliveries may be due, after a wake-up, a freed key or a stored retry. `handler` is `None` for all
+    /// handlers.
     pub(super) fn wake(&mut self, handler: Option<&HandlerId>) {
         self.scope.wake(handler);
         self.mark_queues(handler, Staleness::Woken);
@@ -117,12 +118,6 @@ impl Planner {
     /// Records that a run has ended, so its handler may claim what had no slot.
     pub(super) fn reopen(&mut self, handler: &HandlerId) {
         self.scope.reopen(Some(handler));
-    }
-
-    /// Records that a key is free or a retry is stored, so another delivery may be due.
-    pub(super) fn unblock(&mut self, handler: &HandlerId) {
-        self.scope.wake(Some(handler));
-        self.mark_queues(Some(handler), Staleness::Woken);
     }
 
     /// Records that deliveries may be due anywhere, even behind a cursor. `handler` is `None` for all handlers.
