@@ -55,7 +55,8 @@ impl HandlerContext {
     /// Makes this the context of a call that also takes these deliveries.
     pub(crate) fn with_others(mut self, others: &[Claimed]) -> Self {
         let ids = others.iter().map(|other| other.lease.event_id.as_str());
-        self.others = Some(stable_hash(&ids.collect::<Vec<&str>>().join("\n")));
+        let hash = || stable_hash(&ids.collect::<Vec<&str>>().join("\n"));
+        self.others = (!others.is_empty()).then(hash);
         self
     }
 

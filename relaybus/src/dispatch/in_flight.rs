@@ -389,8 +389,7 @@ impl InFlight {
 
     /// Computes the capacity that these runs free when they end. `last` is an earlier result whose allocation is
     /// reused.
-    pub(super) fn freed(&self, runs: impl Iterator<Item = usize>, last: Freed) -> Freed {
-        let mut freed = last;
+    pub(super) fn freed(&self, runs: impl Iterator<Item = usize>, freed: &mut Freed) {
         freed.handlers.clear();
         freed.bytes = 0;
         for run in runs {
@@ -401,7 +400,6 @@ impl InFlight {
                 freed.bytes = freed.bytes.saturating_add(run.bytes);
             }
         }
-        freed
     }
 
     /// The bytes in flight once those runs have ended.

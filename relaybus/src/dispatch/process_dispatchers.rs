@@ -9,6 +9,7 @@
 //! claim. A member marks itself as busy *before* it checks for a host, and a host checks for busy members *after* it
 //! has become the host, so whichever comes second sees the other.
 
+use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, LazyLock, Mutex};
 use std::time::Duration;
@@ -39,7 +40,7 @@ struct Shared {
 #[derive(Debug, Default)]
 struct Members {
     last: u64,
-    wakes: Vec<(u64, Wake)>,
+    wakes: BTreeMap<u64, Wake>,
 }
 
 impl ProcessDispatchers {
@@ -53,7 +54,7 @@ impl ProcessDispatchers {
         let mut members = lock(&self.0.members);
         members.last += 1;
         let number = members.last;
-        members.wakes.push((number, wake));
+        members.wakes.insert(number, wake);
         Member {
             shared: self.0.clone(),
             number,
@@ -67,7 +68,7 @@ impl Shared {
         lock(&self.members)
             .wakes
             .iter()
-            .filter(|(number, _)| who(*number))
+            .filter(|(number, _)| who(**number))
             .for_each(|(_, wake)| wake.wake());
     }
 }
@@ -151,9 +152,7 @@ impl Drop for Member {
     fn drop(&mut self) {
         self.set_busy(false);
         self.leave();
-        lock(&self.shared.members)
-            .wakes
-            .retain(|(number, _)| *number != self.number);
+        lock(&self.shared.members).wakes.remove(&self.number);
     }
 }
 

@@ -57,6 +57,7 @@ impl DispatchLoop {
         };
         if active.orphaned {
             match report.ending {
+                // Its commit was fenced by the token, so it came before the takeover.
                 Ending::Committed => reports::completed(&self.engine, claimed.info()),
                 _ => reports::lost(&self.engine.observers, claimed.info()),
             }
