@@ -53,7 +53,7 @@ pub(crate) struct Lifecycle {
 pub(super) type WithBus = Box<dyn Fn(&Arc<Lifecycle>, &mut States) + Send + Sync>;
 
 #[derive(Default)]
-enum State {
+pub(super) enum State {
     #[default]
     Idle,
     Starting,
@@ -69,14 +69,6 @@ pub(super) struct Running {
     pub(super) background: Vec<AbortOnDropHandle<()>>,
     pub(super) watch: Option<WatchGuard>,
     pub(super) reporting: Option<background::Reporting>,
-}
-
-/// What a stop finds.
-pub(super) enum StopOf {
-    Running(Running),
-    Stopped(StopResult),
-    /// Another stop is under way.
-    Stopping,
 }
 
 impl Lifecycle {
@@ -174,24 +166,19 @@ impl Lifecycle {
         )))
     }
 
-    pub(super) fn begin_stop(&self) -> Result<StopOf> {
+    /// Returns the state that the stop has found. If the bus was idle or running, it is now stopping.
+    pub(super) fn begin_stop(&self) -> Result<State> {
         let mut state = lock(&self.state);
-        match &*state {
-            State::Stopping => return Ok(StopOf::Stopping),
-            State::Stopped(result) => return Ok(StopOf::Stopped(*result)),
-            State::Starting => {
-                return Err(Error::lifecycle(
-                    "the bus cannot be stopped: it is starting, so wait for `start` to return first",
-                ));
+        match *state {
+            State::Starting => Ok(State::Starting),
+            State::Stopping => Ok(State::Stopping),
+            State::Stopped(result) => Ok(State::Stopped(result)),
+            State::Idle | State::Running(_) => {
+                // A stop is a task: where none can run, the bus stays as it is.
+                task::check_runtime()?;
+                self.engine.is_running.store(false, Ordering::Relaxed);
+                Ok(std::mem::replace(&mut *state, State::Stopping))
             }
-            State::Idle | State::Running(_) => {}
-        }
-        // A stop is a task: where none can run, the bus stays as it is.
-        task::check_runtime()?;
-        self.engine.is_running.store(false, Ordering::Relaxed);
-        match std::mem::replace(&mut *state, State::Stopping) {
-            State::Running(running) => Ok(StopOf::Running(running)),
-            _ => Ok(StopOf::Running(Running::default())),
         }
     }
 

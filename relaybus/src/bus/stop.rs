@@ -13,7 +13,7 @@ use std::time::Duration;
 use futures_util::future::{join, join_all};
 
 use super::background::erase_finished;
-use super::lifecycle::{Lifecycle, Running, StopOf};
+use super::lifecycle::{Lifecycle, Running, State};
 use super::supervise::Dispatcher;
 use crate::dispatch::{ManualRuns, Phase};
 use crate::engine::Engine;
@@ -50,9 +50,15 @@ impl Lifecycle {
             // is not missed.
             let stopped = self.stopped.notified();
             match self.begin_stop()? {
-                StopOf::Running(running) => break running,
-                StopOf::Stopped(result) => return Ok(result),
-                StopOf::Stopping => stopped.await,
+                State::Running(running) => break running,
+                State::Idle => break Running::default(),
+                State::Stopped(result) => return Ok(result),
+                State::Stopping => stopped.await,
+                State::Starting => {
+                    return Err(Error::lifecycle(
+                        "the bus cannot be stopped: it is starting, so wait for `start` to return first",
+                    ));
+                }
             }
         };
         let timeout = timeout.unwrap_or(self.engine.options.dispatcher.shutdown_timeout);

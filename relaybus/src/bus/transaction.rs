@@ -175,14 +175,7 @@ pub(super) enum Unfinished<E> {
     InDoubt(E),
 }
 
-impl<E: From<Error>> Unfinished<E> {
-    fn of_commit(error: CommitError) -> Self {
-        match error {
-            CommitError::RolledBack(error) => Self::RolledBack(error.into()),
-            CommitError::InDoubt(error) => Self::InDoubt(error.into()),
-        }
-    }
-
+impl<E> Unfinished<E> {
     pub(super) fn into_error(self) -> E {
         match self {
             Self::RolledBack(error) | Self::InDoubt(error) => error,
@@ -270,7 +263,8 @@ where
                     marks.committed(engine);
                     Ok(value)
                 }
-                Err(error) => Err(Unfinished::of_commit(error)),
+                Err(CommitError::RolledBack(error)) => Err(Unfinished::RolledBack(error.into())),
+                Err(CommitError::InDoubt(error)) => Err(Unfinished::InDoubt(error.into())),
             };
         }
         Ok(Err(error)) => error,
@@ -363,10 +357,8 @@ async fn open<S: EventStore>(
         .begin(&TransactionOptions {
             isolation: level,
             budget: engine.options.transaction_timeout,
-            completes: false,
             contended_keys: contended_keys.to_vec(),
-            is_for_timers: false,
-            lock_timeout: None,
+            ..TransactionOptions::default()
         })
         .await
 }
