@@ -55,7 +55,7 @@ use crate::engine::Engine;
 use crate::envelope::{Envelope, RawPayload};
 use crate::error::Result;
 use crate::event::Event;
-use crate::publish::{Draft, EventBatch, Publish, PublishAll, cancel_timer};
+use crate::publish::{Draft, EventBatch, Publish, PublishAll, Target, cancel_timer};
 use crate::store::{
     AnyStore, DeliveryId, DeliveryPage, DeliveryQuery, EventPage, EventQuery, EventStore, HandleOf,
     Purged, Requeued, Statistics,
@@ -152,7 +152,11 @@ impl<S: EventStore> RelayBus<S> {
         Transaction: HandleOf<S::Family> + ?Sized,
         E: Event,
     {
-        Publish::in_transaction(&self.engine, &self.store, tx, Draft::of(&event))
+        Publish::to(
+            &self.engine,
+            Target::of(&*self.store, tx),
+            Draft::of(&event),
+        )
     }
 
     /// Publishes several events in the caller's transaction `tx`, with one call to the store.
@@ -165,7 +169,7 @@ impl<S: EventStore> RelayBus<S> {
     where
         Transaction: HandleOf<S::Family> + ?Sized,
     {
-        PublishAll::in_transaction(&self.engine, &self.store, tx, events.into())
+        PublishAll::to(&self.engine, Target::of(&*self.store, tx), events.into())
     }
 
     /// Publishes an event in its own transaction. The event is durable, but it is not atomic with any other write.
@@ -179,12 +183,14 @@ impl<S: EventStore> RelayBus<S> {
     /// event may still be stored.
     #[doc(alias = "autocommit")]
     pub fn publish_detached<E: Event>(&self, event: E) -> Publish<'_, S> {
-        Publish::alone(&self.engine, &self.store, Draft::of(&event))
+        let target = Target::<S, S::Transaction>::Alone(&self.store);
+        Publish::to(&self.engine, target, Draft::of(&event))
     }
 
     /// Publishes several events together in their own transaction. See [`RelayBus::publish_detached`] for the caveats.
     pub fn publish_all_detached(&self, events: impl Into<EventBatch>) -> PublishAll<'_, S> {
-        PublishAll::alone(&self.engine, &self.store, events.into())
+        let target = Target::<S, S::Transaction>::Alone(&self.store);
+        PublishAll::to(&self.engine, target, events.into())
     }
 
     /// Cancels the [timer](Publish::timer) with this name in the caller's transaction `tx`, and returns whether it was pending.

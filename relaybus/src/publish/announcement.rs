@@ -39,8 +39,8 @@ pub(crate) fn announcement(
     settings.occurred_at = Some(letter.died_at);
     settings.correlation_id = original.map(|event| event.correlation_id.clone());
     settings.causation_id = original.map(|event| event.id.as_str().into());
-    let mut prepared = prepare(engine, vec![Draft::of(&letter)], settings, Vec::new())?;
-    Ok(prepared.batch.events.pop())
+    let (mut batch, _) = prepare(engine, vec![Draft::of(&letter)], &mut settings, Vec::new())?;
+    Ok(batch.events.pop())
 }
 
 /// Release 0.12.0 derives the same id from a death, so this format never changes.

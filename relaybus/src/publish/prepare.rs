@@ -73,49 +73,34 @@ impl PublishSettings {
     }
 }
 
-/// The batch to append, and whether its events are delayed.
-pub(super) struct Prepared {
-    pub(super) batch: AppendBatch,
-    pub(super) delayed: bool,
-}
-
-/// Turns drafts into a batch whose events have no handlers yet.
+/// Turns drafts into a batch whose events have no handlers yet. Also returns whether they are delayed.
 ///
 /// `span_headers` come from the tracer, and the caller's own headers override them.
 pub(super) fn prepare(
     engine: &Engine,
     drafts: Vec<Draft>,
-    settings: PublishSettings,
+    settings: &mut PublishSettings,
     span_headers: Vec<(String, String)>,
-) -> Result<Prepared> {
+) -> Result<(AppendBatch, bool)> {
     let now = engine.now();
-    let headers = joined_headers(settings.headers, span_headers)?;
+    let headers = joined_headers(std::mem::take(&mut settings.headers), span_headers)?;
     let delay: Duration = settings
         .at
         .map(|at| at.since(now))
         .or(settings.delay)
         .unwrap_or_default();
     let due_at = now.after(delay);
-    let mut prepared = Prepared {
-        batch: AppendBatch::new(Vec::with_capacity(drafts.len()), now),
-        delayed: !delay.is_zero(),
-    };
+    let is_delayed: bool = !delay.is_zero();
+    let mut batch = AppendBatch::new(Vec::with_capacity(drafts.len()), now);
     // The store must not shift a point in time.
-    prepared.batch.by_store_clock = settings.at.is_none() || !prepared.delayed;
-    let correlation = settings.correlation_id.or_else(cause::correlation_id);
-    let causation = settings.causation_id.or_else(cause::event_id);
-    for Draft {
-        event_type,
-        formerly,
-        rust_type,
-        content,
-    } in drafts
-    {
-        let Content {
-            payload,
-            key,
-            scheduling,
-        } = content?;
+    batch.by_store_clock = settings.at.is_none() || !is_delayed;
+    let (correlation, causation) = (settings.correlation_id.take(), settings.causation_id.take());
+    let correlation = correlation.or_else(cause::correlation_id);
+    let causation = causation.or_else(cause::event_id);
+    let decoders = &engine.handlers.decoders;
+    for draft in drafts {
+        let (event_type, formerly) = (draft.event_type, draft.formerly);
+        let content: Content = draft.content?;
         let fresh_id = settings.id.is_none() && engine.id_maker.is_none();
         let other_names = if fresh_id {
             Vec::new()
@@ -128,11 +113,11 @@ pub(super) fn prepare(
             id,
             event_type,
             engine.options.source.clone(),
-            payload,
+            content.payload,
             occurred_at,
         );
-        envelope.key = settings.key.clone().map_or(key, Ok)?;
-        envelope.headers = match scheduling {
+        envelope.key = settings.key.clone().map_or(content.key, Ok)?;
+        envelope.headers = match content.scheduling {
             Some(scheduling) => scheduling.write_to(&headers)?,
             None => headers.clone(),
         };
@@ -144,16 +129,16 @@ pub(super) fn prepare(
         if !fresh_id && !settings.is_global_id {
             event.allow_alias();
         }
-        engine.handlers.decoders.check(rust_type, &event.envelope)?;
+        decoders.check(draft.rust_type, &event.envelope)?;
         engine.seal(&mut event.envelope)?;
         event.fresh_id = fresh_id;
         event.other_names = other_names;
         event.formerly = formerly;
         let keeps_order: bool = settings.in_order || settings.timer.is_some();
-        event.is_unordered = prepared.delayed && !keeps_order && event.envelope.key.is_some();
-        prepared.batch.events.push(event);
+        event.is_unordered = is_delayed && !keeps_order && event.envelope.key.is_some();
+        batch.events.push(event);
     }
-    Ok(prepared)
+    Ok((batch, is_delayed))
 }
 
 fn joined_headers(own: Vec<(String, String)>, span: Vec<(String, String)>) -> Result<Headers> {

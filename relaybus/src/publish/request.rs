@@ -12,9 +12,9 @@ use futures_util::future::BoxFuture;
 use super::append::append;
 use super::batch::EventBatch;
 use super::draft::Draft;
-use super::prepare::{Prepared, PublishSettings, prepare};
+use super::prepare::{PublishSettings, prepare};
 use super::target::Target;
-use super::timer::{self, Timer};
+use super::timer::{self};
 use crate::duration::IntoDuration;
 use crate::engine::{Announcement, Engine};
 use crate::envelope::Envelope;
@@ -151,7 +151,7 @@ pub struct Publish<'a, S: EventStore> {
 }
 
 impl<'a, S: EventStore> Publish<'a, S> {
-    fn to<H: HandleOf<S::Family> + ?Sized>(
+    pub(crate) fn to<H: HandleOf<S::Family> + ?Sized>(
         engine: &'a Arc<Engine>,
         target: Target<'a, S, H>,
         draft: Draft,
@@ -241,7 +241,7 @@ pub struct PublishAll<'a, S: EventStore> {
 }
 
 impl<'a, S: EventStore> PublishAll<'a, S> {
-    fn to<H: HandleOf<S::Family> + ?Sized>(
+    pub(crate) fn to<H: HandleOf<S::Family> + ?Sized>(
         engine: &'a Arc<Engine>,
         target: Target<'a, S, H>,
         batch: EventBatch,
@@ -257,9 +257,9 @@ impl<'a, S: EventStore> PublishAll<'a, S> {
     }
 }
 
-/// The settings that one event and several have in common.
+/// The settings and the `Future` implementation that one event and several have in common.
 macro_rules! publish_settings {
-    ($publish:ident) => {
+    ($publish:ident, $receipts:ty) => {
         impl<S: EventStore> $publish<'_, S> {
             /// Sets the ordering key, overriding the event's own key.
             pub fn key(mut self, key: impl Into<String>) -> Self {
@@ -344,28 +344,6 @@ macro_rules! publish_settings {
                     .finish_non_exhaustive()
             }
         }
-    };
-}
-publish_settings!(Publish);
-publish_settings!(PublishAll);
-
-/// The constructors and the `Future` implementation that one event and several have in common.
-macro_rules! publish_future {
-    ($publish:ident, $events:ty, $receipts:ty) => {
-        impl<'a, S: EventStore> $publish<'a, S> {
-            pub(crate) fn in_transaction<H: HandleOf<S::Family> + ?Sized>(
-                engine: &'a Arc<Engine>,
-                store: &'a S,
-                handle: &'a mut H,
-                events: $events,
-            ) -> Self {
-                Self::to(engine, Target::of(store, handle), events)
-            }
-
-            pub(crate) fn alone(engine: &'a Arc<Engine>, store: &'a S, events: $events) -> Self {
-                Self::to::<S::Transaction>(engine, Target::Alone(store), events)
-            }
-        }
 
         // This is `Future` rather than only `IntoFuture`, so that the compiler suggests a missing `.await`.
         impl<S: EventStore> Future for $publish<'_, S> {
@@ -378,8 +356,8 @@ macro_rules! publish_future {
         }
     };
 }
-publish_future!(Publish, Draft, PublishReceipt);
-publish_future!(PublishAll, EventBatch, Vec<PublishReceipt>);
+publish_settings!(Publish, PublishReceipt);
+publish_settings!(PublishAll, Vec<PublishReceipt>);
 
 async fn write<S: EventStore, H: HandleOf<S::Family> + ?Sized>(
     engine: &Arc<Engine>,
@@ -436,40 +414,30 @@ async fn store<S: EventStore, H: HandleOf<S::Family> + ?Sized>(
 ) -> Result<Vec<PublishReceipt>> {
     let (alone, isolated) = (target.is_alone(), target.isolated().is_some());
     settings.check()?;
-    let timer: Option<Timer> = settings.timer.clone().map(|name| Timer {
-        name,
-        at: settings.at,
-        max_wait: settings.max_wait,
-        occurred_at: settings.occurred_at,
-    });
-    if let Some(timer) = &timer {
-        timer::check(&engine.store, &timer.name)?;
+    if let Some(name) = &settings.timer {
+        timer::check(&engine.store, name)?;
     }
     if settings.at.is_some() {
         // Whether the time has passed depends on the store's clock.
         Box::pin(engine.now_from(target.server_time(engine))).await?;
     }
-    let mut prepared: Prepared = prepare(engine, drafts, settings, span_headers)?;
-    let (outcomes, timer): (Vec<AppendOutcome>, Option<TimerFound>) = match timer {
-        None => (
-            append(engine, target, &mut prepared.batch).await?.outcomes,
-            None,
-        ),
-        Some(timer) => {
+    let (mut batch, is_delayed) = prepare(engine, drafts, &mut settings, span_headers)?;
+    let (outcomes, timer): (Vec<AppendOutcome>, Option<TimerFound>) = match &settings.timer {
+        None => (append(engine, target, &mut batch).await?.outcomes, None),
+        Some(name) => {
             let found: TimerFound =
-                Box::pin(timer::set(engine, target, &timer, &mut prepared.batch)).await?;
+                Box::pin(timer::set(engine, target, name, &settings, &mut batch)).await?;
             (vec![AppendOutcome::Stored { deliveries: 0 }], Some(found))
         }
     };
-    if timer.map_or(!prepared.delayed, |found| found == TimerFound::Overdue) {
+    if timer.map_or(!is_delayed, |found| found == TimerFound::Overdue) {
         if alone {
             engine.committed();
         } else if !isolated {
             engine.look_after_commit();
         }
     }
-    let receipts = prepared
-        .batch
+    let receipts = batch
         .events
         .into_iter()
         .zip(outcomes)

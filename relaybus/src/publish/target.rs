@@ -14,7 +14,7 @@ use crate::store::{AppendBatch, Appended, EventStore, HandleOf};
 const CLOCK_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Where the events are written.
-pub(super) enum Target<'a, S, H: ?Sized> {
+pub(crate) enum Target<'a, S, H: ?Sized> {
     /// The caller's transaction. If it has an explicit isolation level, notifications are deferred until it commits.
     Handle(&'a S, &'a mut H, Option<Arc<Isolated>>),
     /// A separate transaction that the store opens and commits.
@@ -24,7 +24,7 @@ pub(super) enum Target<'a, S, H: ?Sized> {
 }
 
 impl<'a, S: EventStore, H: HandleOf<S::Family> + ?Sized> Target<'a, S, H> {
-    pub(super) fn of(store: &'a S, handle: &'a mut H) -> Self {
+    pub(crate) fn of(store: &'a S, handle: &'a mut H) -> Self {
         if H::database(handle)
             .zip(store.parts().backend.database())
             .is_some_and(|(theirs, ours)| theirs != ours)

@@ -1,8 +1,7 @@
 //! Sets and cancels timers. `crate::timers` fires them, and documents the races.
 
-use std::time::Duration;
-
 use super::append::{append, check_routed};
+use super::prepare::PublishSettings;
 use super::target::{Target, elsewhere};
 use crate::clock::Timestamp;
 use crate::engine::{Appending, Engine, TimerBody};
@@ -17,15 +16,6 @@ const MAX_NAME_BYTES: usize = 1_024;
 const MAX_EVENT_BYTES: usize = 256 << 10;
 /// How often a timer's own transaction runs if it conflicts with others.
 const MAX_RUNS: u32 = 20;
-
-/// The settings of a publish that make it a timer.
-pub(super) struct Timer {
-    pub(super) name: String,
-    /// The due time, if it is a point in time, which the store must not shift to its own clock.
-    pub(super) at: Option<Timestamp>,
-    pub(super) max_wait: Option<Duration>,
-    pub(super) occurred_at: Option<Timestamp>,
-}
 
 pub(super) fn check(store: &impl EventStore, name: &str) -> Result {
     if !store.parts().backend.capabilities().timers {
@@ -42,7 +32,8 @@ pub(crate) fn check_timer_name(name: &str) -> Result {
 pub(super) async fn set<S: EventStore, H: HandleOf<S::Family> + ?Sized>(
     engine: &Engine,
     mut target: Target<'_, S, H>,
-    timer: &Timer,
+    name: &str,
+    settings: &PublishSettings,
     batch: &mut AppendBatch,
 ) -> Result<TimerFound> {
     batch.refuse_larger(MAX_EVENT_BYTES)?;
@@ -58,14 +49,15 @@ pub(super) async fn set<S: EventStore, H: HandleOf<S::Family> + ?Sized>(
     let [event] = &batch.events[..] else {
         return Err(Error::configuration("a timer has exactly one event"));
     };
-    let body: String = TimerBody::encode(event, timer.occurred_at, unsubscribed(engine, event));
+    let body: String = TimerBody::encode(event, settings.occurred_at, unsubscribed(engine, event));
     let write = TimerWrite {
         body: Some(&body),
         event: Some(event),
         due_at: event.due_at,
-        max_wait: timer.max_wait,
-        by_store_clock: timer.at.is_none(),
-        ..emptying(&timer.name, batch.now)
+        max_wait: settings.max_wait,
+        // The store must not shift a point in time.
+        by_store_clock: settings.at.is_none(),
+        ..emptying(name, batch.now)
     };
     let store: &S = match target {
         Target::Handle(store, handle, _) => {

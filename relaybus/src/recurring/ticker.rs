@@ -17,7 +17,7 @@ use crate::error::{Error, ErrorInfo, Result};
 use crate::escaped::Escaped;
 use crate::observe::Stage;
 use crate::panics::{guarded_sync, lock};
-use crate::publish::{Draft, Publish};
+use crate::publish::{Draft, Publish, Target};
 use crate::reports::{MINUTE, RecurringSchedule};
 use crate::store::StateKind;
 use crate::store::operate::Existing;
@@ -203,7 +203,8 @@ impl Ticker {
         let draft: Draft = guarded_sync(|| Ok((self.schedule.draft)(tick)))?;
         let needs_key: bool = draft.has_no_key_or_scheduling();
         let key: String = format!("recurring:{}", self.schedule.name);
-        let mut publish = Publish::alone(&self.engine, &self.engine.store, draft)
+        let target = Target::<_, crate::AnyTransaction>::Alone(&self.engine.store);
+        let mut publish = Publish::to(&self.engine, target, draft)
             .global_id(format!("{key}:{}", tick.to_string().replace(".000000", "")))
             .occurred_at(tick);
         if needs_key {
