@@ -4,34 +4,26 @@
 use std::future::poll_fn;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::task::{Context, Poll};
-use std::time::Duration;
 
 use futures_util::FutureExt;
 use futures_util::future::{BoxFuture, OptionFuture, poll_immediate};
 
+use super::outcome::Ending;
 use super::work::Runner;
-use crate::error::Result;
+use crate::error::{Error, Result};
 use crate::panics::{dropped, panicked};
 use crate::trace::TraceSpan;
 
-/// Why a guarded future was dropped before it completed.
-#[derive(Debug)]
-pub(crate) enum Interrupted {
-    /// The timeout expired.
-    TimedOut(Duration),
-    /// It was cancelled from outside.
-    Cancelled,
-}
-
 /// Polls `future` until it completes, the handler's timeout expires or the attempt is cancelled. The future is dropped
-/// before this function returns, so a retry can never overlap with an abandoned attempt.
+/// before this function returns, so a retry can never overlap with an abandoned attempt. The outer error says why
+/// the future did not complete.
 ///
 /// No timer is created for a handler that completes on its first poll.
 pub(super) async fn guarded(
     runner: &Runner<'_>,
     mut future: BoxFuture<'_, Result>,
     span: Option<&dyn TraceSpan>,
-) -> Result<Result, Interrupted> {
+) -> Result<Result, Ending<Error>> {
     let (clock, cancel) = (&runner.engine.clock, &runner.cancel.token);
     let mut caught = poll_fn(|context| poll_caught(&mut future, span, context));
     let answer: Result = match poll_immediate(&mut caught).await {
@@ -41,14 +33,14 @@ pub(super) async fn guarded(
             tokio::select! {
                 biased;
                 answer = &mut caught => answer,
-                () = cancel.cancelled() => return Err(Interrupted::Cancelled),
-                Some(timeout) = OptionFuture::from(runner.spec.timeout.map(expiry)) => return Err(Interrupted::TimedOut(timeout)),
+                () = cancel.cancelled() => return Err(Ending::of_cancelled(runner.cancel)),
+                Some(timeout) = OptionFuture::from(runner.spec.timeout.map(expiry)) => return Err(Ending::Failed(Error::HandlerTimeout { timeout })),
             }
         }
     };
     // An error that a handler returns after cancellation counts as a cancellation, so that a shutdown fails no attempt.
     if answer.is_err() && cancel.is_cancelled() {
-        return Err(Interrupted::Cancelled);
+        return Err(Ending::of_cancelled(runner.cancel));
     }
     Ok(answer)
 }

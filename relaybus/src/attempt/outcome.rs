@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use super::guarded::Interrupted;
 use crate::cancel::CancelSource;
 use crate::error::{Error, ErrorInfo, Steering, Wait, causes};
 use crate::panics::{dropped, guarded_sync};
@@ -119,15 +118,11 @@ impl Failure {
 
 impl Ending<Error> {
     /// Converts the result of a guarded future to an ending.
-    pub(super) fn of(
-        answer: Result<Result<(), Error>, Interrupted>,
-        cancel: &CancelSource,
-    ) -> Self {
+    pub(super) fn of(answer: Result<Result<(), Error>, Self>) -> Self {
         match answer {
             Ok(Ok(())) => Self::Succeeded,
             Ok(Err(error)) => Self::Failed(error),
-            Err(Interrupted::TimedOut(timeout)) => Self::Failed(Error::HandlerTimeout { timeout }),
-            Err(Interrupted::Cancelled) => Self::of_cancelled(cancel),
+            Err(interrupted) => interrupted,
         }
     }
 

@@ -45,7 +45,7 @@ pub(super) async fn send(
     let request = SendRequest::new(&route.destination, &events, &progress.sent);
     let span = progress.spans.first().map(Box::as_ref);
     let answer = guarded(runner, route.transport.publish(request), span);
-    Ending::of(answer.await, runner.cancel)
+    Ending::of(answer.await)
 }
 
 /// Returns the event as it will be sent, with the trace context of a new span that is added to `spans`.

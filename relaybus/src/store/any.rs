@@ -275,12 +275,7 @@ trait DynStore: Send + Sync {
     ) -> BoxFuture<'a, Result<AnyTransaction>>;
     declare!(append(batch: &'a AppendBatch) -> Appended);
     for_handle_methods!(declare);
-    fn complete_in<'a>(
-        &'a self,
-        transaction: &'a mut AnyTransaction,
-        completed: &'a Completed,
-        now: Timestamp,
-    ) -> BoxFuture<'a, Result<Settled>>;
+    declare!(complete_in(completed: &'a Completed, now: Timestamp) -> Settled);
     fn complete_and_commit<'a>(
         &'a self,
         transaction: AnyTransaction,
@@ -360,15 +355,7 @@ impl EventStore for AnyStore {
     }
 
     for_handle_methods!(call_erased);
-
-    fn complete_in<'a>(
-        &'a self,
-        transaction: &'a mut AnyTransaction,
-        completed: &'a Completed,
-        now: Timestamp,
-    ) -> impl Future<Output = Result<Settled>> + Send + 'a {
-        self.store.complete_in(transaction, completed, now)
-    }
+    call_erased!(complete_in(completed: &'a Completed, now: Timestamp) -> Settled);
 
     fn complete_and_commit<'a>(
         &'a self,
