@@ -4,6 +4,15 @@ use std::time::Duration;
 
 use crate::error::{Error, Result};
 
+/// The units with their lengths in milliseconds, the longest first.
+const UNITS: [(&str, u64); 5] = [
+    ("d", 86_400_000),
+    ("h", 3_600_000),
+    ("m", 60_000),
+    ("s", 1_000),
+    ("ms", 1),
+];
+
 /// Parses a duration written as a whole number followed by a unit: `ms`, `s`, `m`, `h` or `d`.
 ///
 /// ```
@@ -28,14 +37,7 @@ fn parse(text: &str) -> Option<Duration> {
     let digits = text.find(|c: char| !c.is_ascii_digit())?;
     let (number, unit) = text.split_at(digits);
     let number: u64 = number.parse().ok()?;
-    let millis = match unit {
-        "ms" => 1,
-        "s" => 1_000,
-        "m" => 60_000,
-        "h" => 3_600_000,
-        "d" => 86_400_000,
-        _ => return None,
-    };
+    let (_, millis) = UNITS.into_iter().find(|(name, _)| *name == unit)?;
     number.checked_mul(millis).map(Duration::from_millis)
 }
 
@@ -115,17 +117,9 @@ pub(crate) mod seconds {
 /// Formats a duration in the syntax of [`parse_duration`](crate::clock::parse_duration).
 pub(crate) fn in_one_unit(span: Duration) -> String {
     let millis = span.as_millis();
-    let mut units = [
-        (86_400_000, "d"),
-        (3_600_000, "h"),
-        (60_000, "m"),
-        (1_000, "s"),
-    ]
-    .into_iter();
-    let (size, unit) = units
-        .find(|(size, _)| millis.is_multiple_of(*size))
-        .unwrap_or((1, "ms"));
-    format!("{}{unit}", millis / size)
+    let fits = |(_, size): &(&str, u64)| millis.is_multiple_of((*size).into());
+    let (unit, size) = UNITS.into_iter().find(fits).unwrap_or(("ms", 1));
+    format!("{}{unit}", millis / u128::from(size))
 }
 
 #[cfg(test)]

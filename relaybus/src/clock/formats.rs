@@ -25,33 +25,14 @@ pub(super) fn in_utc(at: Timestamp) -> Option<DateTime> {
 ///
 /// The parsers of jiff differ: they reject more than nine fractional digits, and read a leap second as the one before it.
 pub(crate) fn read(text: &str) -> Option<Timestamp> {
-    let (start, rest) = text.split_at_checked("2026-01-01T00:00".len())?;
-    let mut shape = start.bytes().zip("0000-00-00T00:00".bytes());
-    let has_shape = shape.all(|(byte, wanted)| match wanted {
-        b'0' => byte.is_ascii_digit(),
-        _ => byte.eq_ignore_ascii_case(&wanted),
-    });
-    let minute: DateTime = start.parse().ok().filter(|_| has_shape)?;
-    let mut rest = rest.as_bytes();
-    sign(&mut rest, b":")?;
-    let second = digits(&mut rest, 2).filter(|second| *second <= 60)?;
-    let micros = match sign(&mut rest, b".") {
-        Some(_) => fraction(&mut rest)?,
-        None => 0,
-    };
-    let offset = match sign(&mut rest, b"Zz+-")? {
-        b'Z' | b'z' => 0,
-        direction => {
-            let hours = digits(&mut rest, 2).filter(|hours| *hours < 24)?;
-            sign(&mut rest, b":")?;
-            let minutes = digits(&mut rest, 2).filter(|minutes| *minutes < 60)?;
-            let offset = hours * 3600 + minutes * 60;
-            if direction == b'-' { -offset } else { offset }
-        }
-    };
-    let seconds = minute.duration_since(EPOCH).as_secs() + second - offset;
-    rest.is_empty()
-        .then(|| Timestamp::from_micros(seconds * 1_000_000 + micros))
+    let (start, rest) = text.split_at_checked("2026-01-01T00:00:00".len())?;
+    has_shape(start, "0000-00-00T00:00:00").then_some(())?;
+    let (minute, second) = start.rsplit_once(':')?;
+    let (minute, second): (DateTime, i64) = (minute.parse().ok()?, below(second, 61)?);
+    let (fraction, zone) = rest.split_at(rest.find(['Z', 'z', '+', '-'])?);
+    let seconds = minute.duration_since(EPOCH).as_secs() + second - offset(zone)?;
+    let micros: i64 = seconds * 1_000_000 + micros_in(fraction)?;
+    Some(Timestamp::from_micros(micros))
 }
 
 /// Reads a whole number of units of so many microseconds since the Unix epoch.
@@ -60,31 +41,39 @@ pub(crate) fn read_count(text: &str, unit: i64) -> Option<Timestamp> {
     count.checked_mul(unit).map(Timestamp::from_micros)
 }
 
-fn sign(rest: &mut &[u8], allowed: &[u8]) -> Option<u8> {
-    let (&first, others) = rest.split_first()?;
-    allowed.contains(&first).then(|| {
-        *rest = others;
-        first
-    })
+/// Whether `text` matches `shape`, in which `0` stands for any digit and letters for either case.
+fn has_shape(text: &str, shape: &str) -> bool {
+    let matches = |(byte, wanted): (u8, u8)| match wanted {
+        b'0' => byte.is_ascii_digit(),
+        _ => byte.eq_ignore_ascii_case(&wanted),
+    };
+    text.len() == shape.len() && text.bytes().zip(shape.bytes()).all(matches)
 }
 
-fn digits(rest: &mut &[u8], count: usize) -> Option<i64> {
-    let (number, others) = rest.split_at_checked(count)?;
-    *rest = others;
-    number.iter().try_fold(0, |sum, digit| {
-        digit
-            .is_ascii_digit()
-            .then(|| sum * 10 + i64::from(digit - b'0'))
-    })
+fn below(digits: &str, limit: i64) -> Option<i64> {
+    digits.parse().ok().filter(|number| *number < limit)
 }
 
-/// Microseconds from the digits behind the point, of which there is at least one.
-fn fraction(rest: &mut &[u8]) -> Option<i64> {
-    let length = rest.iter().take_while(|byte| byte.is_ascii_digit()).count();
-    let (number, others) = rest.split_at(length);
-    *rest = others;
-    let at = |i: usize| number.get(i).map_or(0, |digit| i64::from(digit - b'0'));
-    (length > 0).then(|| (0..6).fold(0, |sum, i| sum * 10 + at(i)))
+/// The seconds that a zone, such as `Z` or `+02:00`, is ahead of UTC.
+fn offset(zone: &str) -> Option<i64> {
+    let sign: i64 = match zone {
+        "Z" | "z" => return Some(0),
+        _ if has_shape(zone, "+00:00") => 1,
+        _ if has_shape(zone, "-00:00") => -1,
+        _ => return None,
+    };
+    Some(sign * (below(&zone[1..3], 24)? * 3600 + below(&zone[4..], 60)? * 60))
+}
+
+/// The microseconds in a fraction, such as `.25`, or in an empty text. Further digits are cut off.
+fn micros_in(fraction: &str) -> Option<i64> {
+    let digits: &str = match fraction {
+        "" => return Some(0),
+        _ => fraction.strip_prefix('.')?,
+    };
+    let is_number: bool = !digits.is_empty() && digits.bytes().all(|byte| byte.is_ascii_digit());
+    let six = digits.bytes().chain(std::iter::repeat(b'0')).take(6);
+    is_number.then(|| six.fold(0, |sum, digit| sum * 10 + i64::from(digit - b'0')))
 }
 
 #[cfg(test)]
