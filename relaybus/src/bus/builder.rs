@@ -275,8 +275,7 @@ impl<S: EventStore> RelayBusBuilder<S> {
         C: HandledBy<T>,
         T: Send + Sync + 'static,
     {
-        self.provide_once(handlers)
-            .with_given(options.given::<C>(C::ENTRIES))
+        self.with_catalog(handlers, options.given::<C>(C::ENTRIES))
     }
 
     /// Like [`RelayBusBuilder::catalog_handlers`], but for the catalog's transactional handler trait. Each method
@@ -291,8 +290,7 @@ impl<S: EventStore> RelayBusBuilder<S> {
         T: Send + Sync + 'static,
         S::Family: Lends<H>,
     {
-        self.provide_once(handlers)
-            .with_given(options.given::<C>(C::ENTRIES))
+        self.with_catalog(handlers, options.given::<C>(C::ENTRIES))
     }
 
     /// Declares that this service produces or consumes the events of a catalog (an enum of events). `start` then checks
@@ -316,13 +314,13 @@ impl<S: EventStore> RelayBusBuilder<S> {
         self
     }
 
-    fn with_given(mut self, given: Vec<Given>) -> Self {
-        self.given.extend(given.into_iter().map(Ok));
-        self
-    }
-
     /// Provides an instance of handlers, unless it is there already.
-    fn provide_once<T: Send + Sync + 'static>(self, value: Arc<T>) -> Self {
+    fn with_catalog<T: Send + Sync + 'static>(
+        mut self,
+        value: Arc<T>,
+        given: Vec<Result<Given>>,
+    ) -> Self {
+        self.given.extend(given);
         match self.provided.get::<T>() {
             Some(there) if Arc::ptr_eq(&there, &value) => self,
             _ => self.provide_shared(value),

@@ -249,14 +249,14 @@ fn unique(name: &str, taken: impl Fn(&str) -> bool) -> String {
 
 impl MessageHeaders {
     fn describe(self, message: &mut Value, wire: &str, key: Option<&str>) {
-        let prefix = match self {
-            Self::Kafka => "ce_",
-            Self::Amqp => "cloudEvents:",
-            Self::Nats => "ce-",
+        let (prefix, content_type) = match self {
+            Self::Kafka => ("ce_", "content-type"),
+            Self::Amqp => ("cloudEvents:", "cloudEvents:datacontenttype"),
+            Self::Nats => ("ce-", "ce-datacontenttype"),
             Self::Undescribed => return,
         };
         let named = |name: &str| format!("{prefix}{name}");
-        let (text, content_type) = (json!({ "type": "string" }), self.content_type());
+        let text = json!({ "type": "string" });
         let constant = |value: &str| json!({ "type": "string", "const": value });
         let described = |text: &str| json!({ "type": "string", "description": text });
         let always = [
@@ -292,13 +292,5 @@ impl MessageHeaders {
             json!({ "type": "object", "properties": properties, "required": required });
         message["correlationId"] =
             json!({ "location": format!("$message.header#/{}", named("correlationid")) });
-    }
-
-    fn content_type(self) -> &'static str {
-        match self {
-            Self::Amqp => "cloudEvents:datacontenttype",
-            Self::Nats => "ce-datacontenttype",
-            Self::Kafka | Self::Undescribed => "content-type",
-        }
     }
 }

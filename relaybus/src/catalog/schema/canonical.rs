@@ -8,30 +8,30 @@ const WRITTEN: &str = "x-always-written";
 
 /// The keys sorted, and the lists that are sets.
 pub(super) fn canonical(value: &Value) -> Value {
-    match value {
-        Value::Object(map) => {
-            let mut keys: Vec<&String> = map.keys().collect();
-            keys.sort();
-            // Sorted by hand: a feature of `serde_json` keeps the order of insertion.
-            let sorted = keys
-                .into_iter()
-                .map(|key| (key.clone(), member(key, &map[key])));
-            Value::Object(sorted.collect())
-        }
-        Value::Array(items) => Value::Array(items.iter().map(canonical).collect()),
-        Value::Null | Value::Bool(_) | Value::Number(_) | Value::String(_) => value.clone(),
-    }
+    rewritten(value, &|_| {})
 }
 
-fn member(key: &str, value: &Value) -> Value {
+/// The canonical form of `value`, after `change` has been applied to each object that describes both sides.
+fn rewritten(value: &Value, change: &dyn Fn(&mut Map<String, Value>)) -> Value {
     match value {
-        // A field may be called so too: it has an object or a boolean.
-        Value::Array(names) if key == "required" || key == WRITTEN => {
-            let mut names = names.clone();
-            names.sort_by(|a, b| a.as_str().cmp(&b.as_str()));
-            Value::Array(names)
+        Value::Object(map) => {
+            let member = |(key, value): (&String, &Value)| (key.clone(), rewritten(value, change));
+            let mut map: Map<String, Value> = map.iter().map(member).collect();
+            if map.get(WRITTEN).is_some_and(Value::is_array) {
+                change(&mut map);
+            }
+            // Sorted by hand: a feature of `serde_json` keeps the order of insertion.
+            map.sort_keys();
+            for key in ["required", WRITTEN] {
+                // A field may be called so too: it has an object or a boolean.
+                if let Some(Value::Array(names)) = map.get_mut(key) {
+                    names.sort_by(|a, b| a.as_str().cmp(&b.as_str()));
+                }
+            }
+            Value::Object(map)
         }
-        _ => canonical(value),
+        Value::Array(items) => items.iter().map(|item| rewritten(item, change)).collect(),
+        Value::Null | Value::Bool(_) | Value::Number(_) | Value::String(_) => value.clone(),
     }
 }
 
@@ -91,37 +91,20 @@ fn merged_objects(
 
 /// The reader's half of a merged schema.
 pub(super) fn reads(merged: &Value) -> Value {
-    half(merged, &mut |map| {
+    rewritten(merged, &|map| {
         map.remove(WRITTEN);
     })
 }
 
 /// The writer's half of a merged schema.
 pub(super) fn writes(merged: &Value) -> Value {
-    half(merged, &mut |map| {
+    rewritten(merged, &|map| {
         match map.remove(WRITTEN) {
             Some(Value::Array(written)) if written.is_empty() => map.remove("required"),
             Some(written) => map.insert("required".to_owned(), written),
             None => None,
         };
     })
-}
-
-fn half(value: &Value, change: &mut impl FnMut(&mut Map<String, Value>)) -> Value {
-    match value {
-        Value::Object(map) => {
-            let mut map: Map<String, Value> = map
-                .iter()
-                .map(|(key, value)| (key.clone(), half(value, change)))
-                .collect();
-            if map.get(WRITTEN).is_some_and(Value::is_array) {
-                change(&mut map);
-            }
-            canonical(&Value::Object(map))
-        }
-        Value::Array(items) => Value::Array(items.iter().map(|item| half(item, change)).collect()),
-        Value::Null | Value::Bool(_) | Value::Number(_) | Value::String(_) => value.clone(),
-    }
 }
 
 #[cfg(test)]

@@ -76,18 +76,9 @@ impl JsonEnvelopeBuilder {
     pub(super) fn new(fixed_type: Option<EventType>) -> Self {
         let mapping = Mapping {
             fixed_type,
-            takes_broker_id: false,
-            is_bare: false,
             body: Tree::Object(Vec::new()),
-            paths: Vec::new(),
-            message_headers: Vec::new(),
-            headers: HeadersIn::Message,
-            time: TimeFormat::default(),
-            extras: Vec::new(),
-            other_fields: None,
-            field_order: Vec::new(),
             content_type: Some("application/json".to_owned()),
-            record_key: None,
+            ..Mapping::default()
         };
         Self {
             mapping,

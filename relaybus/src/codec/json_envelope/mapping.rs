@@ -35,8 +35,9 @@ pub(super) enum Part {
 }
 
 /// Where an event's headers are.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) enum HeadersIn {
+    #[default]
     Message,
     Body,
     /// Spread over the top level of the body.
@@ -46,6 +47,7 @@ pub(super) enum HeadersIn {
 pub(super) type ExtraValue = Box<dyn Fn(&Envelope) -> serde_json::Value + Send + Sync>;
 pub(super) type RecordKey = Box<dyn Fn(&Envelope) -> Option<String> + Send + Sync>;
 
+#[derive(Default)]
 pub(super) struct Mapping {
     /// The type of every message, if the format has no place for one.
     pub(super) fixed_type: Option<EventType>,
@@ -99,9 +101,10 @@ impl Mapping {
 }
 
 /// The shape of a body: what is at the ends of its paths.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(super) enum Tree {
     /// A place that no path has taken.
+    #[default]
     Empty,
     Value(Part),
     Object(Vec<(String, Tree)>),

@@ -165,14 +165,10 @@ pub(super) fn has_kind(given: &Alternative, reads: &[Alternative]) -> bool {
                 .iter()
                 .all(|value| wanted.iter().any(|other| kind(value) == kind(other)))
         }
-        (Values(values), Object(variant)) => {
+        (Values(values), Object(variant)) | (Object(variant), Values(values)) => {
             values.iter().all(Value::is_string) && variant.is_external()
         }
         (Values(values), kind) => values.iter().all(|value| is_of_kind(value, kind)),
-        // An enum whose last variant without data went, or whose first with data came.
-        (Object(variant), Values(values)) => {
-            values.iter().all(Value::is_string) && variant.is_external()
-        }
         (Number(given), Number(wanted)) => given.whole || !wanted.whole,
         (Opaque(given), Opaque(wanted)) => given == wanted,
         (Boolean, Boolean) | (Text(_), Text(_)) | (List(_), List(_)) | (Object(_), Object(_)) => {

@@ -111,13 +111,11 @@ impl Walk<'_> {
 }
 
 fn objects(kinds: &[Alternative]) -> Vec<&Object> {
-    let mut objects = Vec::new();
-    for kind in kinds {
-        if let Alternative::Object(object) = kind {
-            objects.push(object);
-        }
-    }
-    objects
+    let objects = kinds.iter().filter_map(|kind| match kind {
+        Alternative::Object(object) => Some(object),
+        _ => None,
+    });
+    objects.collect()
 }
 
 impl Object {
