@@ -169,7 +169,7 @@ impl HandlerContext {
     /// # Errors
     /// Returns `RELAYBUS_CONFIGURATION` if no value of this type was provided.
     pub fn state<T: ?Sized + Send + Sync + 'static>(&self) -> Result<State<T>> {
-        self.states.state()
+        self.states.required().cloned().map(State)
     }
 
     /// Returns a token that is cancelled when the handler times out, the bus shuts down, or this worker loses its lease

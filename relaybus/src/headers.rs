@@ -54,18 +54,11 @@ impl Headers {
                 }
             }
         }
-        Ok(Self::from_checked(kept))
-    }
-
-    fn from_checked(pairs: Vec<(String, String)>) -> Self {
-        if pairs.is_empty() {
-            return Self(None);
+        if kept.is_empty() {
+            return Ok(Self(None));
         }
-        let text = write_object(&pairs);
-        Self(Some(Arc::new(Inner {
-            text,
-            parsed: OnceLock::from(pairs),
-        })))
+        let (text, parsed) = (write_object(&kept), OnceLock::from(kept));
+        Ok(Self(Some(Arc::new(Inner { text, parsed }))))
     }
 
     /// Restores headers from the JSON text that [`Headers::as_json`] produced. Stores use this when they read an event.

@@ -321,8 +321,8 @@ impl<S: EventStore> RelayBusBuilder<S> {
         given: Vec<Result<Given>>,
     ) -> Self {
         self.given.extend(given);
-        match self.provided.get::<T>() {
-            Some(there) if Arc::ptr_eq(&there, &value) => self,
+        match self.provided.shared::<T>() {
+            Some(there) if Arc::ptr_eq(there, &value) => self,
             _ => self.provide_shared(value),
         }
     }

@@ -7,7 +7,7 @@ use std::marker::PhantomData;
 
 use tokio_util::sync::CancellationToken;
 
-use super::state::{State, States, missing_state};
+use super::state::{State, States};
 use crate::context::HandlerContext;
 use crate::envelope::Envelope;
 use crate::error::{Error, Result};
@@ -47,7 +47,7 @@ impl<'p> Parts<'p> {
     /// # Errors
     /// Returns `RELAYBUS_CONFIGURATION` if no value of this type was provided.
     pub fn state<T: ?Sized + Send + Sync + 'static>(&self) -> Result<State<T>> {
-        self.states.state()
+        self.states.required().cloned().map(State)
     }
 
     /// Like [`Parts::state`], but returns a reference that is valid while the handler runs.
@@ -55,9 +55,7 @@ impl<'p> Parts<'p> {
     /// # Errors
     /// Returns `RELAYBUS_CONFIGURATION` if no value of this type was provided.
     pub fn state_ref<T: ?Sized + Send + Sync + 'static>(&self) -> Result<&'p T> {
-        self.states
-            .get_ref()
-            .ok_or_else(|| missing_state(std::any::type_name::<T>()))
+        self.states.required::<T>().map(|value| &**value)
     }
 
     /// Returns the database transaction that the handler runs in, as the transaction or connection type `H`. Only one

@@ -49,26 +49,17 @@ impl States {
         self.0.contains_key(&id)
     }
 
-    /// Returns the value of type `T`, if one was provided.
-    #[must_use]
-    pub fn get<T: ?Sized + Send + Sync + 'static>(&self) -> Option<Arc<T>> {
-        self.shared().cloned()
-    }
-
-    pub(crate) fn state<T: ?Sized + Send + Sync + 'static>(&self) -> Result<State<T>> {
-        self.get()
-            .map(State)
-            .ok_or_else(|| missing_state(std::any::type_name::<T>()))
-    }
-
-    /// Returns a reference to the value of type `T`, if one was provided.
-    #[must_use]
-    pub fn get_ref<T: ?Sized + Send + Sync + 'static>(&self) -> Option<&T> {
-        self.shared::<T>().map(|value| &**value)
+    pub(crate) fn required<T: ?Sized + 'static>(&self) -> Result<&Arc<T>> {
+        self.shared().ok_or_else(|| {
+            Error::configuration(format!(
+                "no value of type `{}` was provided: call `.provide(..)` on the bus's builder",
+                std::any::type_name::<T>()
+            ))
+        })
     }
 
     /// Each entry holds an `Arc<T>`, because `Any` cannot be downcast to a trait object.
-    fn shared<T: ?Sized + 'static>(&self) -> Option<&Arc<T>> {
+    pub(crate) fn shared<T: ?Sized + 'static>(&self) -> Option<&Arc<T>> {
         self.0.get(&TypeId::of::<T>())?.downcast_ref()
     }
 }
@@ -77,10 +68,4 @@ impl fmt::Debug for States {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "States({})", self.0.len())
     }
-}
-
-pub(super) fn missing_state(name: &str) -> Error {
-    Error::configuration(format!(
-        "no value of type `{name}` was provided: call `.provide(..)` on the bus's builder"
-    ))
 }
