@@ -334,6 +334,16 @@ impl Action {
         }
     }
 
+    /// The handler and the start of a backfill, if this is one.
+    pub(crate) fn backfill(&self) -> Option<(&HandlerId, Option<Timestamp>)> {
+        match self {
+            Self::Backfill { handler, since } | Self::BackfillAgain { handler, since } => {
+                Some((handler, *since))
+            }
+            _ => None,
+        }
+    }
+
     /// Returns a short label for the action, such as `Requeue` or `Run now`.
     #[must_use]
     pub fn verb(&self) -> &'static str {

@@ -62,10 +62,7 @@ impl Deliveries {
         if self.status == Some(DeliveryStatus::Dead) || self.error.is_some() && !self.retrying {
             return Listing::Dead(filter_of!(self).range(handler));
         }
-        match &self.key {
-            Some(key) => Listing::Key(handler, key.clone()),
-            None => Listing::Unfinished(handler),
-        }
+        Listing::unfinished(handler, self.key.as_ref())
     }
 
     /// Checks all filters except the message, which must be redacted first.

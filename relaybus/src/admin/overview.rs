@@ -14,7 +14,7 @@ use super::handlers::{HandlerState, HandlerView, RetryCounts, Scene};
 use super::problems::Need;
 use super::retention::RetentionRecord;
 use super::words::counted;
-use super::workers::{Worker, WorkerState};
+use super::workers::{Worker, WorkerState, live_reports};
 use crate::clock::Timestamp;
 use crate::error::Result;
 use crate::handler_id::HandlerId;
@@ -135,11 +135,8 @@ impl Admin {
         let needs = self.needs_in(&scene, &handlers, &dead_groups).await?;
         let recurring: Vec<RecurringSchedule> = self.recurring_at(scene.now).await?;
         let retention = self.retention_of(&scene.workers).await?;
-        let alive = scene
-            .workers
-            .iter()
-            .filter(|worker| worker.state == WorkerState::Alive);
-        let reports = alive.clone().filter_map(|worker| worker.report.as_ref());
+        let is_alive = |worker: &&Worker| worker.state == WorkerState::Alive;
+        let reports = live_reports(&scene.workers).into_iter();
         let queues = handlers.iter().map(|handler| &handler.queue);
         Ok(Overview {
             read_at: scene.now,
@@ -162,7 +159,7 @@ impl Admin {
                 oldest_due_at: queues.filter_map(|queue| queue.oldest_due_at).min(),
                 running: reports.clone().map(|report| report.running).sum(),
                 slots: reports.map(|report| report.slots).sum(),
-                workers: alive.count(),
+                workers: scene.workers.iter().filter(is_alive).count(),
             },
             handlers,
             workers: scene.workers,

@@ -319,10 +319,7 @@ impl Progress {
             let erased: String = exactly(self.skipped, "erased event", "erased events");
             done += &format!(", {erased} skipped");
         }
-        if let (
-            Action::Backfill { since, .. } | Action::BackfillAgain { since, .. },
-            Some(oldest_at),
-        ) = (&self.action, self.oldest_at)
+        if let Some(((_, since), oldest_at)) = self.action.backfill().zip(self.oldest_at)
             && record.is_finished
             && since.is_none_or(|since| since < oldest_at)
         {

@@ -1,7 +1,6 @@
 //! Plans and applies the actions on many of a handler's retries.
 
-use super::deliveries::Deliveries;
-use super::filters::{Retries, filter_of};
+use super::filters::{Retries, filter_of, is_retry};
 use super::give_up::Parking;
 use super::handle::Admin;
 use super::plan::Plan;
@@ -10,7 +9,7 @@ use super::words::{counted, exactly};
 use crate::clock::Timestamp;
 use crate::error::Result;
 use crate::store::MAX_PAGE;
-use crate::store::operate::{Change, Count, Delivery, Page};
+use crate::store::operate::{Change, Count, Delivery, Listing, Page};
 
 /// How many retries one transaction changes. Each takes a statement of its own.
 const BATCH: usize = 100;
@@ -28,18 +27,11 @@ impl Admin {
         planned_at: Timestamp,
         due_after: Option<Timestamp>,
     ) -> Result<Page<Delivery>> {
-        let query = Deliveries {
-            handler: Some(selection.handler.clone()),
-            key: selection.key.clone(),
-            event_type: selection.event_type.clone(),
-            error: selection.error,
-            since: selection.since,
-            until: selection.until,
-            retrying: true,
-            after,
-            ..Deliveries::default()
-        };
-        let mut page: Page<Delivery> = self.unredacted(&query, limit).await?;
+        let listing = |handler| Listing::unfinished(handler, selection.key.as_ref());
+        let is_wanted = |one: &Delivery| filter_of!(selection).has(one) && is_retry(one);
+        let (handler, after) = (Some(&selection.handler), after.as_deref());
+        let page = self.across(handler, after, limit, listing, is_wanted);
+        let mut page: Page<Delivery> = page.await?;
         page.items
             .retain(|one| match (one.failures.last(), due_after) {
                 (Some(failure), _) if failure.at > planned_at => false,

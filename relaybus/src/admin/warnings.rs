@@ -66,10 +66,7 @@ impl Admin {
         let found: Vec<Delivery> = match &plan.action {
             Action::Requeue { selection, .. } => self.selected(selection, None).await?.items,
             Action::Resume(PauseTarget { handler, key }) => {
-                let listing: Listing = match key {
-                    Some(key) => Listing::Key(handler.clone(), key.clone()),
-                    None => Listing::Unfinished(handler.clone()),
-                };
+                let listing = Listing::unfinished(handler.clone(), key.as_ref());
                 self.first_of(listing, DEFAULT_PAGE).await?
             }
             Action::RunNow { delivery } => Vec::from_iter(self.located(delivery).await?),

@@ -439,10 +439,6 @@ impl Admin {
 
 fn as_backfill(record: Record) -> Option<Found> {
     let progress: Progress = Progress::of(&record).ok()?;
-    match progress.action.clone() {
-        Action::Backfill { handler, .. } | Action::BackfillAgain { handler, .. } => {
-            Some((record, progress, handler))
-        }
-        _ => None,
-    }
+    let handler: HandlerId = progress.action.backfill()?.0.clone();
+    Some((record, progress, handler))
 }

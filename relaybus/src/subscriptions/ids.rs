@@ -8,14 +8,14 @@
 
 use std::collections::BTreeSet;
 
-use crate::clock::Timestamp;
+use crate::admin::DeadLetters;
 use crate::engine::{Engine, HandlerSpec, Naming, is_left_out};
 use crate::error::{Error, Result};
 use crate::event::EventType;
 use crate::handler_id::HandlerId;
 use crate::registry::linked;
 use crate::store::DEFAULT_PAGE;
-use crate::store::operate::{AdminStore, Counting, DeadRange, Listing};
+use crate::store::operate::{AdminStore, Counting, Listing};
 use crate::store::subscriptions::Subscription;
 
 pub(super) async fn check(engine: &Engine, subscriptions: &[Subscription]) -> Result {
@@ -99,11 +99,7 @@ async fn types_of(
     let own = subscriptions.iter().filter(|one| one.handler == *handler);
     let mut types = Vec::from_iter(own.map(|one| one.event_type.clone()));
     if types.is_empty() {
-        let dead = DeadRange {
-            handler: handler.clone(),
-            error_id: None,
-            died: Timestamp::EPOCH..=Timestamp::MAX,
-        };
+        let dead = DeadLetters::of(handler.clone()).range();
         for listing in [
             Listing::Unfinished(handler.clone()),
             Listing::DeadInOrder(dead),

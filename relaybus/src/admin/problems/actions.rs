@@ -41,10 +41,7 @@ impl Admin {
 }
 
 fn backfilled(record: &ActionRecord) -> Option<&HandlerId> {
-    match &record.action {
-        Action::Backfill { handler, .. } | Action::BackfillAgain { handler, .. } => Some(handler),
-        _ => None,
-    }
+    record.action.backfill().map(|(handler, _)| handler)
 }
 
 fn interrupted(action: &ActionRecord) -> Problem {

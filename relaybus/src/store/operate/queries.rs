@@ -75,6 +75,16 @@ pub enum Listing {
     Unannounced(Timestamp),
 }
 
+impl Listing {
+    /// The unfinished deliveries of `handler`, or only those of `key`.
+    pub(crate) fn unfinished(handler: HandlerId, key: Option<&OrderingKey>) -> Self {
+        match key {
+            Some(key) => Self::Key(handler, key.clone()),
+            None => Self::Unfinished(handler),
+        }
+    }
+}
+
 /// Selects one handler's dead letters by the time at which they were dead-lettered, and optionally by error group. A
 /// store can read such a selection with one index range scan.
 #[derive(Clone, Debug, PartialEq, Eq)]
