@@ -60,11 +60,5 @@ impl TransactionHealth {
 
 /// Whether the store will probably return this error until an operator removes its cause.
 fn is_rejection(error: &Error) -> bool {
-    matches!(
-        error,
-        Error::Store {
-            retryable: false,
-            ..
-        } | Error::Configuration { .. }
-    )
+    matches!(error, Error::Store { .. } | Error::Configuration { .. }) && !error.is_transient()
 }

@@ -47,13 +47,7 @@ pub(super) enum Status {
 
 impl Status {
     pub(super) fn is_parked(self) -> bool {
-        matches!(
-            self,
-            Self::Dead {
-                is_parked: true,
-                ..
-            }
-        )
+        matches!(self, Self::Dead { is_parked, .. } if is_parked)
     }
 }
 
@@ -247,17 +241,13 @@ impl Queue {
         match from {
             Some(Status::Pending) => drop(chain.pending.remove(&position)),
             Some(Status::Processing { .. }) => chain.run.retain(|held| *held != position),
-            Some(Status::Dead {
-                is_parked: true, ..
-            }) => drop(chain.parked.remove(&position)),
+            Some(status) if status.is_parked() => drop(chain.parked.remove(&position)),
             Some(Status::Completed { .. } | Status::Dead { .. }) | None => {}
         }
         match to {
             Some(Status::Pending) => drop(chain.pending.insert(position, due_at)),
             Some(Status::Processing { .. }) => chain.run.push(position),
-            Some(Status::Dead {
-                is_parked: true, ..
-            }) => drop(chain.parked.insert(position)),
+            Some(status) if status.is_parked() => drop(chain.parked.insert(position)),
             Some(Status::Completed { .. } | Status::Dead { .. }) | None => {}
         }
         chain.relist(&mut self.due);

@@ -165,6 +165,7 @@ pub(super) fn has_kind(given: &Alternative, reads: &[Alternative]) -> bool {
                 .iter()
                 .all(|value| wanted.iter().any(|other| kind(value) == kind(other)))
         }
+        // An enum whose last variant without data went, or whose first with data came.
         (Values(values), Object(variant)) | (Object(variant), Values(values)) => {
             values.iter().all(Value::is_string) && variant.is_external()
         }
