@@ -134,33 +134,34 @@ impl State {
         let start = self.purge_from;
         let mut purged = Purged::default();
         let mut left = request.limit;
-        let mut doomed: Vec<Doomed> = Vec::new();
+        let (mut deliveries, mut events): (Vec<Place>, Vec<i64>) = Default::default();
         for (&position, row) in self.events.range(start..).chain(self.events.range(..start)) {
-            let Some(found) = Doomed::find(position, row, request) else {
+            let past = row.deliveries.iter().filter(|one| is_past(one, request));
+            let (count, last_use) = (
+                past.clone().count(),
+                row.completed_at.unwrap_or(row.stored_at),
+            );
+            let is_old: bool = Some(last_use) < request.completed_before;
+            let takes_event: bool = is_old && count == row.deliveries.len();
+            if count == 0 && !takes_event {
                 continue;
-            };
+            }
             if left == 0 {
                 purged.more = true;
                 self.purge_from = position;
                 break;
             }
             // An event goes with all it has, so a call may delete a few rows more than its limit.
-            left = left.saturating_sub(found.queues.len() + usize::from(found.event));
-            doomed.push(found);
+            left = left.saturating_sub(count + usize::from(takes_event));
+            deliveries.extend(past.map(|&Delivery { queue, .. }| Place { queue, position }));
+            events.extend(takes_event.then_some(position));
         }
-        for Doomed {
-            position,
-            queues,
-            event,
-        } in doomed
-        {
-            for queue in queues {
-                self.purge_delivery(Place { queue, position }, &mut purged);
-            }
-            if event && let Some(row) = self.events.remove(&position) {
-                self.ids.remove(&row.event.id);
-                purged.events += 1;
-            }
+        for place in deliveries {
+            self.purge_delivery(place, &mut purged);
+        }
+        for row in events.iter().filter_map(|at| self.events.remove(at)) {
+            self.ids.remove(&row.event.id);
+            purged.events += 1;
         }
         purged
     }
@@ -177,33 +178,6 @@ impl State {
             }
             Some(Status::Pending | Status::Processing { .. }) | None => {}
         }
-    }
-}
-
-/// What of an event is to be purged: the deliveries in these queues, and the event itself.
-struct Doomed {
-    position: i64,
-    queues: SmallVec<usize, 2>,
-    event: bool,
-}
-
-impl Doomed {
-    fn find(position: i64, row: &EventRow, request: &PurgeRequest) -> Option<Self> {
-        let past = row
-            .deliveries
-            .iter()
-            .filter(|delivery| is_past(delivery, request));
-        let queues: SmallVec<usize, 2> = past.map(|delivery| delivery.queue).collect();
-        let last_use = row.completed_at.unwrap_or(row.stored_at);
-        let event = queues.len() == row.deliveries.len()
-            && request
-                .completed_before
-                .is_some_and(|before| last_use < before);
-        (event || !queues.is_empty()).then_some(Self {
-            position,
-            queues,
-            event,
-        })
     }
 }
 
