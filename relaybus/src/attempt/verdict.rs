@@ -66,6 +66,20 @@ pub(crate) struct Judgement {
     pub(crate) trouble: Option<Trouble>,
 }
 
+impl Judgement {
+    fn new(claimed: &Claimed, verdict: Verdict) -> Self {
+        let never_ran: bool = matches!(verdict, Verdict::Bury { charge: false, .. });
+        Self {
+            verdict,
+            report: None,
+            attempt: claimed.attempts.saturating_add((!never_ran).into()),
+            trouble: None,
+            is_requested: false,
+            may_park: false,
+        }
+    }
+}
+
 /// A problem that an attempt revealed and that affects more than its own delivery.
 #[derive(Debug)]
 pub(crate) enum Trouble {
@@ -149,21 +163,17 @@ impl Judge<'_> {
         let Some(wait) = free else {
             return self.charged(claimed, failure);
         };
+        let due_at = (self.now)().after(wait);
+        let error = failure
+            .stored_error
+            .unwrap_or_else(|| failure.info.to_json());
         Judgement {
-            verdict: Verdict::Postpone {
-                due_at: (self.now)().after(wait),
-                error: failure
-                    .stored_error
-                    .unwrap_or_else(|| failure.info.to_json()),
-            },
             report: Some((failure.info, Some(wait))),
-            attempt: claimed.attempts.saturating_add(1),
             trouble: match failure.left_for {
                 Some((successor, _)) => Some(Trouble::Declined(successor)),
                 None => (failure.fault == Some(StoreFault::Conflict)).then_some(Trouble::Conflict),
             },
-            is_requested: false,
-            may_park: false,
+            ..Judgement::new(claimed, Verdict::Postpone { due_at, error })
         }
     }
 
@@ -198,50 +208,33 @@ impl Judge<'_> {
             }
         };
         Judgement {
-            verdict,
             report: Some((info, Some(delay))),
-            attempt: claimed.attempts.saturating_add(1),
             trouble,
             is_requested: true,
-            may_park: false,
+            ..Judgement::new(claimed, verdict)
         }
     }
 
     /// A failed attempt that counts toward the limit. The delivery is retried after a backoff or dead-lettered.
     fn charged(&self, claimed: &Claimed, failure: Failure) -> Judgement {
         let attempt = claimed.attempts.saturating_add(1);
-        let retry = &self.spec.retry;
+        let (retry, error) = (&self.spec.retry, failure.info.to_json());
         if failure.is_retryable && retry.allows_another(attempt) {
             let delay = retry.delay(attempt, self.chance.unit());
+            let due_at = (self.now)().after(delay);
             return Judgement {
-                verdict: Verdict::Reschedule {
-                    due_at: (self.now)().after(delay),
-                    error: failure.info.to_json(),
-                },
                 report: Some((failure.info, Some(delay))),
-                attempt,
-                trouble: None,
-                is_requested: false,
-                may_park: false,
+                ..Judgement::new(claimed, Verdict::Reschedule { due_at, error })
             };
         }
+        let charge: bool = !failure.never_ran;
         Judgement {
-            verdict: Verdict::Bury {
-                error: failure.info.to_json(),
-                charge: !failure.never_ran,
-            },
             report: Some((failure.info, None)),
-            attempt: if failure.never_ran {
-                claimed.attempts
-            } else {
-                attempt
-            },
-            trouble: None,
-            is_requested: false,
             may_park: !failure.is_unwanted
                 && !claimed.lease.key.as_ref().is_some_and(|key| {
                     is_implicit_key(key, &claimed.event.id, &claimed.event.event_type)
                 }),
+            ..Judgement::new(claimed, Verdict::Bury { error, charge })
         }
     }
 
@@ -280,12 +273,8 @@ pub(crate) fn postponed(due_at: Timestamp, why: &Error) -> Verdict {
 /// Releases the delivery unchanged. It has no delay of its own and runs again with a later claim.
 fn released(claimed: &Claimed, trouble: Option<Trouble>) -> Judgement {
     Judgement {
-        verdict: Verdict::Release,
-        report: None,
-        attempt: claimed.attempts.saturating_add(1),
         trouble,
-        is_requested: false,
-        may_park: false,
+        ..Judgement::new(claimed, Verdict::Release)
     }
 }
 

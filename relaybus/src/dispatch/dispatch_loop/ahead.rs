@@ -48,7 +48,7 @@ impl DispatchLoop {
 
     /// When the oldest waiting run must be released.
     pub(super) fn waiting_deadline(&self) -> Duration {
-        let queue = &self.slots.board.queue;
+        let queue = &self.board.queue;
         let oldest = self.in_flight.has_light().then(|| queue.oldest()).flatten();
         oldest.map_or(Duration::MAX, |since| since + MAX_WAIT)
     }
@@ -59,8 +59,8 @@ impl DispatchLoop {
             return;
         }
         self.in_flight.slow_down_if_begun(now);
-        for work in self.slots.board.queue.remove_all() {
-            self.slots.board.report_unstarted(work);
+        for work in self.board.queue.remove_all() {
+            self.board.report_unstarted(work);
         }
     }
 

@@ -235,7 +235,7 @@ impl DispatchLoop {
         tokio::select! {
             biased;
             () = stop.cancelled(), if !is_stopped => {}
-            () = self.slots.board.reported() => {}
+            () = self.board.reported() => {}
             () = self.lease_deadline.alarm().changed() => {}
             () = self.engine.clock.sleep(wait) => {}
         }

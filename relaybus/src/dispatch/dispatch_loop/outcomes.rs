@@ -14,7 +14,7 @@ impl DispatchLoop {
     /// Processes all reports from the slots.
     pub(super) fn collect(&mut self) {
         let mut reports = std::mem::take(&mut self.reports);
-        self.slots.board.collect(&mut reports);
+        self.board.collect(&mut reports);
         for report in reports.drain(..) {
             self.take_in(report);
         }
@@ -118,7 +118,7 @@ impl DispatchLoop {
         let (mut rate_limit, mut left_to) = (None, None);
         match judgement.trouble {
             Some(Trouble::RateLimited(limit)) => {
-                self.slots.board.rate_limits.lock().add(&limit);
+                self.board.rate_limits.lock().add(&limit);
                 rate_limit = self.stores_rate_limits.then_some(limit);
             }
             Some(Trouble::LeaseLost) => reports::lost(&self.engine.observers, claimed.info()),
