@@ -1,5 +1,6 @@
 //! The bus's options, with their defaults and validation.
 
+use std::fmt::Debug;
 use std::time::Duration;
 
 use super::retention::Setting;
@@ -263,6 +264,11 @@ impl DispatcherOptions {
     /// Everything that is wrong with them.
     pub(crate) fn faults(&self) -> Vec<String> {
         let mut faults = self.faults.clone();
+        let mut require = |holds: bool, option: &str, value: &dyn Debug, expected: &str| {
+            let fault =
+                || format!("dispatcher option `{option}` is {value:?}, expected {expected}");
+            faults.extend((!holds).then(fault));
+        };
         let at_least_one = [
             ("concurrency", self.concurrency),
             ("batch_size", self.batch_size.unwrap_or(1)),
@@ -274,11 +280,7 @@ impl DispatcherOptions {
             ("bytes_in_flight", self.bytes_in_flight),
         ];
         for (option, value) in at_least_one {
-            if value == 0 {
-                faults.push(format!(
-                    "dispatcher option `{option}` is 0, expected at least 1"
-                ));
-            }
+            require(value > 0, option, &value, "at least 1");
         }
         let at_most = [
             ("concurrency", self.concurrency, MAX_CONCURRENCY),
@@ -291,11 +293,7 @@ impl DispatcherOptions {
             ),
         ];
         for (option, value, most) in at_most {
-            if value > most {
-                faults.push(format!(
-                    "dispatcher option `{option}` is {value}, expected at most {most}"
-                ));
-            }
+            require(value <= most, option, &value, &format!("at most {most}"));
         }
         let shortest = Duration::from_millis(1);
         let positive = [
@@ -304,21 +302,13 @@ impl DispatcherOptions {
             ("shutdown_timeout", self.shutdown_timeout),
         ];
         for (option, value) in positive {
-            if value < shortest {
-                faults.push(format!(
-                    "dispatcher option `{option}` is {value:?}, expected at least 1ms"
-                ));
-            }
+            require(value >= shortest, option, &value, "at least 1ms");
         }
         for (option, value) in positive
             .into_iter()
             .chain([("completion_window", self.completion_window)])
         {
-            if value > MAX_DURATION {
-                faults.push(format!(
-                    "dispatcher option `{option}` is {value:?}, expected at most 365d"
-                ));
-            }
+            require(value <= MAX_DURATION, option, &value, "at most 365d");
         }
         faults
     }
