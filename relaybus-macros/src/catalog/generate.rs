@@ -63,7 +63,7 @@ fn name_of(model: &Model) -> TokenStream {
 }
 
 fn consumable(model: &Model) -> TokenStream {
-    let (catalog, name) = (&model.item.ident, name_of(model));
+    let catalog = &model.item.ident;
     let types = each(model, |event| {
         let ty = &event.ty;
         quote!(__relaybus::HashedType::member::<Self, #ty>(),)
@@ -81,7 +81,6 @@ fn consumable(model: &Model) -> TokenStream {
     quote! {
         #[automatically_derived]
         impl __relaybus::Consumable for #catalog {
-            const SHOWN: &'static __relaybus::str = #name;
             const TYPES: &'static [__relaybus::HashedType] = &[#types];
             fn decode_from(
                 envelope: &__relaybus::Envelope<__relaybus::RawPayload>,

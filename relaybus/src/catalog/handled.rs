@@ -47,11 +47,9 @@ impl CatalogEntry {
     /// generated code.
     #[must_use]
     pub const fn of<C, E: MemberOf<C>, T: 'static>(method: &'static str, call: CallFn) -> Self {
-        let events: &'static [HashedType] = const { &[HashedType::of::<E>()] };
         Self(Entry {
             id: method,
-            event: events[0].name,
-            events,
+            events: const { &[HashedType::of::<E>()] },
             needs: const { &[Needs::Instance(TypeRef::of::<T>()), Needs::Event] },
             decode: decode_any::<E>,
             call,

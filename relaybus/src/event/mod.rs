@@ -17,7 +17,7 @@ pub use crate::headers::Headers;
 pub use event_type::EventType;
 pub(crate) use hashed_type::HashedType;
 pub(crate) use hashed_type::fnv1a;
-pub(crate) use hashed_type::{RustName, same, type_name_of};
+pub(crate) use hashed_type::{RustName, same};
 pub use id::EventId;
 pub use key::{KeyValue, OrderingKey};
 pub(crate) use new_ids::EventIds;

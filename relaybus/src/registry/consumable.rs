@@ -4,7 +4,7 @@ use std::any::Any;
 
 use crate::envelope::{Envelope, RawPayload};
 use crate::error::Result;
-use crate::event::{Event, HashedType, type_name_of};
+use crate::event::{Event, HashedType};
 
 /// A type that a handler can consume: an event, or a catalog of events. A catalog is an enum of event types. Events are
 /// ordered per handler, so a handler that takes a whole catalog receives events with the same ordering key in order,
@@ -18,8 +18,6 @@ use crate::event::{Event, HashedType, type_name_of};
     note = "to handle several event types in one consumer, put them in an enum with `#[relaybus::catalog]` and use that enum as the consumer's event"
 )]
 pub trait Consumable: Any + Send + Sync + Sized {
-    /// The event type's name, or the catalog's name.
-    const SHOWN: &'static str;
     /// The event types that this type covers.
     const TYPES: &'static [HashedType];
 
@@ -33,7 +31,6 @@ pub trait Consumable: Any + Send + Sync + Sized {
 
 #[diagnostic::do_not_recommend]
 impl<E: Event> Consumable for E {
-    const SHOWN: &'static str = type_name_of::<E>();
     const TYPES: &'static [HashedType] = &[HashedType::of::<E>()];
 
     fn decode_from(envelope: &Envelope<RawPayload>) -> Result<Envelope<Self>> {

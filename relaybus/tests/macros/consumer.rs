@@ -83,7 +83,7 @@ fn every_consumer_is_registered_under_its_id() {
         "macros::consumer::inner",
     ] {
         let entry = entry(id).unwrap();
-        assert_eq!(entry.event, "order.placed.v1", "{id}");
+        assert_eq!(entry.events[0].name, "order.placed.v1", "{id}");
         assert!(!entry.transactional);
     }
     assert!(entry("off").is_none());

@@ -99,7 +99,7 @@ fn the_consumers_macro_lists_a_types_methods_as_handlers() {
             "macros::consumers::Shipping<Carrier>::on_lost"
         ]
     );
-    assert_eq!(entries[0].event, "parcel.packed.v1");
+    assert_eq!(entries[0].events[0].name, "parcel.packed.v1");
     assert!(entries[0].transactional && !entries[1].transactional);
 
     let [Needs::Instance(this), Needs::Event, Needs::Handle(handle)] = entries[0].needs else {

@@ -28,6 +28,6 @@ async fn by_path(_: relaybus::Envelope<self::OrderPlaced>, _: &relaybus::Handler
 fn consumers_with_aliased_types_are_registered() {
     for id in ["aliases.handle", "aliases.by_path"] {
         let entry = relaybus::__private::inventory::iter::<Entry>().find(|entry| entry.id == id).unwrap();
-        assert_eq!(entry.event, "order.placed.v1");
+        assert_eq!(entry.events[0].name, "order.placed.v1");
     }
 }
