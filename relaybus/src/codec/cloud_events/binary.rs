@@ -30,11 +30,10 @@ pub(super) fn encode(event: &Envelope, binding: Binding) -> Result<Message<'_>, 
     let mut message = Message::new(binding);
     message.body = Some(event.payload.as_str().as_bytes().into());
     match binding {
-        Binding::Kafka => {
-            message.key = key_of(event);
-            write_kafka(&mut message, event)?;
+        Binding::Kafka | Binding::Nats => {
+            message.key = key_of(event).filter(|_| binding == Binding::Kafka);
+            write_headers(&mut message, event)?;
         }
-        Binding::Nats => write_nats(&mut message, event)?,
         Binding::Amqp => {
             message.mirror(event, event.event_type.as_str());
             message.properties.content_type = Some(JSON.into());
@@ -57,34 +56,27 @@ pub(super) fn key_of(event: &Envelope) -> Option<Cow<'_, [u8]>> {
     Some(key.as_str().as_bytes().into())
 }
 
-fn write_kafka<'e>(message: &mut Message<'e>, event: &'e Envelope) -> Result<(), Refusal> {
+fn write_headers<'e>(message: &mut Message<'e>, event: &'e Envelope) -> Result<(), Refusal> {
+    let is_kafka: bool = message.binding == Binding::Kafka;
+    let name = |kafka: &'static str, nats: &'static str| if is_kafka { kafka } else { nats };
+    let (uri, source_name) = (
+        source::as_uri(&event.source),
+        source::name_of(&event.source),
+    );
+    let (key, cause) = (event.key.as_ref(), event.causation_id.as_deref());
+    let correlation: &str = &event.correlation_id;
     message.headers.reserve(9);
-    message.push_header("ce_specversion", VERSION);
-    message.push_header("ce_id", event.id.as_str());
-    message.push_header("ce_type", event.event_type.as_str());
-    message.push_header("ce_source", source::as_uri(&event.source));
-    message.push_optional("ce_relaybussource", source::name_of(&event.source));
-    message.push_header("ce_time", rfc3339(event)?);
-    message.push_optional("ce_subject", event.key.as_ref().map(AsRef::as_ref));
-    message.push_header(CONTENT_TYPE, JSON);
-    message.push_header("ce_correlationid", &*event.correlation_id);
-    message.push_optional("ce_causationid", event.causation_id.as_deref());
-    write_own_headers(message, event);
-    Ok(())
-}
-
-fn write_nats<'e>(message: &mut Message<'e>, event: &'e Envelope) -> Result<(), Refusal> {
-    message.headers.reserve(9);
-    message.push_header("ce-specversion", VERSION);
-    message.push_header("ce-id", event.id.as_str());
-    message.push_header("ce-type", event.event_type.as_str());
-    message.push_header("ce-source", source::as_uri(&event.source));
-    message.push_optional("ce-relaybussource", source::name_of(&event.source));
-    message.push_header("ce-time", rfc3339(event)?);
-    message.push_header("ce-datacontenttype", JSON);
-    message.push_optional("ce-subject", event.key.as_ref().map(AsRef::as_ref));
-    message.push_header("ce-correlationid", &*event.correlation_id);
-    message.push_optional("ce-causationid", event.causation_id.as_deref());
+    message.push_header(name("ce_specversion", "ce-specversion"), VERSION);
+    message.push_header(name("ce_id", "ce-id"), event.id.as_str());
+    message.push_header(name("ce_type", "ce-type"), event.event_type.as_str());
+    message.push_header(name("ce_source", "ce-source"), uri);
+    message.push_optional(name("ce_relaybussource", "ce-relaybussource"), source_name);
+    message.push_header(name("ce_time", "ce-time"), rfc3339(event)?);
+    message.push_optional("ce-datacontenttype", (!is_kafka).then_some(JSON));
+    message.push_optional(name("ce_subject", "ce-subject"), key.map(AsRef::as_ref));
+    message.push_optional(CONTENT_TYPE, is_kafka.then_some(JSON));
+    message.push_header(name("ce_correlationid", "ce-correlationid"), correlation);
+    message.push_optional(name("ce_causationid", "ce-causationid"), cause);
     write_own_headers(message, event);
     Ok(())
 }
