@@ -283,10 +283,6 @@ impl StoreTransaction for MemoryTransaction {
     }
 
     fn lend(&mut self, wanted: TypeId) -> Option<&mut (dyn Any + Send)> {
-        if wanted == TypeId::of::<Self>() {
-            Some(self)
-        } else {
-            None
-        }
+        (wanted == TypeId::of::<Self>()).then_some(self)
     }
 }

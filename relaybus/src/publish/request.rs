@@ -412,7 +412,8 @@ async fn store<S: EventStore, H: HandleOf<S::Family> + ?Sized>(
     mut settings: PublishSettings,
     span_headers: Vec<(String, String)>,
 ) -> Result<Vec<PublishReceipt>> {
-    let (alone, isolated) = (target.is_alone(), target.isolated().is_some());
+    let alone: bool = matches!(target, Target::Alone(_));
+    let isolated: bool = target.isolated().is_some();
     settings.check()?;
     if let Some(name) = &settings.timer {
         timer::check(&engine.store, name)?;

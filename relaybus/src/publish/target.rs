@@ -35,10 +35,6 @@ impl<'a, S: EventStore, H: HandleOf<S::Family> + ?Sized> Target<'a, S, H> {
         Self::Handle(store, handle, isolated)
     }
 
-    pub(super) fn is_alone(&self) -> bool {
-        matches!(self, Self::Alone(_))
-    }
-
     pub(super) fn isolated(&self) -> Option<Arc<Isolated>> {
         match self {
             Self::Handle(_, _, isolated) => isolated.clone(),
