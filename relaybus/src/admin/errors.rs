@@ -146,14 +146,12 @@ impl Admin {
             return Ok(Vec::new());
         };
         let versions = self.versions(earliest.before(SOON)).await?;
-        let closer = groups.into_iter().map(|group| self.with_latest(group));
-        let (mut present, mut latest) = (Vec::new(), Vec::new());
-        for (group, own) in answers(closer.collect()).await? {
-            present.push((group, own.len()));
-            latest.extend(own);
-        }
+        let read = |group| self.first_of(Listing::Dead(letters_of(group).range()), LATEST);
+        let pages: Vec<Vec<Delivery>> = answers(groups.iter().map(read).collect()).await?;
+        let lengths: Vec<usize> = pages.iter().map(Vec::len).collect();
+        let mut latest: Vec<Delivery> = pages.into_iter().flatten().collect();
         self.redact(&mut latest).await?;
-        let kinds = present.into_iter().filter_map(|(group, read)| {
+        let kinds = groups.into_iter().zip(lengths).filter_map(|(group, read)| {
             let mut own = latest.drain(..read);
             let newest = own.next()?;
             let before = group.first_at.before(SOON)..=group.first_at;
@@ -173,12 +171,6 @@ impl Admin {
             })
         });
         Ok(kinds.collect())
-    }
-
-    /// Reads the newest dead letters of a group.
-    async fn with_latest(&self, group: DeadGroup) -> Result<(DeadGroup, Vec<Delivery>)> {
-        let listing = Listing::Dead(letters_of(&group).range());
-        Ok((group, self.first_of(listing, LATEST).await?))
     }
 }
 
