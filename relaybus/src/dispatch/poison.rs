@@ -56,31 +56,22 @@ impl Suspect {
     }
 }
 
-#[derive(Debug, Default)]
-enum State {
-    /// No delivery needs to run in isolation.
-    #[default]
-    Open,
-    /// A suspect was released, and the dispatcher is waiting for all other deliveries to finish.
-    Waiting {
-        /// When claiming was paused.
-        since: Duration,
-        until: Duration,
-        /// How many more single claims may miss the suspect.
-        claims: usize,
-    },
-    /// The suspect is running.
-    Running {
-        run: usize,
-        since: Duration,
-        until: Duration,
-    },
+/// A pause in claiming. It begins when a suspect is released, and waits for all other deliveries to finish.
+#[derive(Clone, Copy, Debug)]
+struct Pause {
+    since: Duration,
+    until: Duration,
+    /// How many more single claims may miss the suspect while it waits.
+    claims: usize,
+    /// The suspect's run, once it has started.
+    run: Option<usize>,
 }
 
 /// Pauses and restricts claiming so that a suspected poison message can run in isolation.
 #[derive(Debug)]
 pub(super) struct PoisonIsolation {
-    state: State,
+    /// `None` while no delivery needs to run in isolation.
+    pause: Option<Pause>,
     /// The suspects that were released during this pause and have not run yet.
     suspects: VecDeque<Suspect>,
     /// The claim in progress is the single-delivery claim for the suspect.
@@ -106,7 +97,7 @@ impl PoisonIsolation {
     /// Creates the state for one dispatcher of the process. `lease` is the maximum pause.
     pub(super) fn new(member: Member, lease: Duration) -> Self {
         Self {
-            state: State::Open,
+            pause: None,
             suspects: VecDeque::new(),
             is_search: false,
             member,
@@ -123,24 +114,21 @@ impl PoisonIsolation {
 
     /// Returns what may be claimed, given the number of deliveries that this dispatcher has in flight.
     pub(super) fn gate(&mut self, now: Duration, in_flight: usize) -> Gate {
-        match self.state {
-            State::Open => Gate::Everything,
-            State::Waiting { until, .. }
-                if now >= until || (in_flight == 0 && self.member.is_alone()) =>
-            {
-                Gate::One
-            }
-            State::Running { until, .. } if now >= until => {
+        match self.pause {
+            None => Gate::Everything,
+            Some(pause) if pause.run.is_some() && now >= pause.until => {
                 self.open(now);
                 Gate::Everything
             }
-            State::Waiting { until, .. } | State::Running { until, .. } => Gate::Nothing(until),
+            Some(pause) if now >= pause.until => Gate::One,
+            Some(_) if self.waits() && in_flight == 0 && self.member.is_alone() => Gate::One,
+            Some(pause) => Gate::Nothing(pause.until),
         }
     }
 
     /// Whether no delivery needs isolation, in this dispatcher or any other in the process.
     pub(super) fn may_claim_everything(&mut self) -> bool {
-        matches!(self.state, State::Open) && self.member.may_claim()
+        self.pause.is_none() && self.member.may_claim()
     }
 
     /// Informs the other dispatchers of the process whether this one is running anything.
@@ -151,21 +139,18 @@ impl PoisonIsolation {
     /// Lets the process's other dispatchers resume once the maximum pause has passed, even if this dispatcher's store
     /// is not responding.
     pub(super) fn let_others_go_on(&self, now: Duration) {
-        if let State::Waiting { until, .. } | State::Running { until, .. } = self.state
-            && now >= until
-        {
+        if self.pause.is_some_and(|pause| now >= pause.until) {
             self.member.leave();
         }
     }
 
     /// Resumes normal claiming.
     pub(super) fn open(&mut self, now: Duration) {
-        if let State::Waiting { since, .. } | State::Running { since, .. } = self.state {
+        if let Some(Pause { since, .. }) = self.pause.take() {
             let lasted = now.saturating_sub(since);
             if lasted >= self.longest / LONG_PART {
                 self.member.rest(now.saturating_add(lasted));
             }
-            self.state = State::Open;
             self.suspects.clear();
             self.member.leave();
         }
@@ -180,15 +165,16 @@ impl PoisonIsolation {
     /// Pauses claiming after a suspect was released. Returns false if the process is already isolating
     /// another delivery.
     pub(super) fn wait_for(&mut self, suspect: Suspect, now: Duration, claims: usize) -> bool {
-        let enters = matches!(self.state, State::Open) && self.member.enter();
+        let enters = self.pause.is_none() && self.member.enter();
         if enters {
-            self.state = State::Waiting {
+            self.pause = Some(Pause {
                 since: now,
                 until: now + self.longest,
                 claims,
-            };
+                run: None,
+            });
         }
-        if !matches!(self.state, State::Open) {
+        if self.pause.is_some() {
             self.suspects.push_back(suspect);
         }
         enters
@@ -196,18 +182,18 @@ impl PoisonIsolation {
 
     /// Whether this dispatcher claims nothing but a suspect.
     pub(super) fn is_isolating(&self) -> bool {
-        !matches!(self.state, State::Open)
+        self.pause.is_some()
     }
 
     /// Whether a suspect has been found and is not running yet.
     pub(super) fn waits(&self) -> bool {
-        matches!(self.state, State::Waiting { .. })
+        self.pause.is_some_and(|pause| pause.run.is_none())
     }
 
     /// Begins the single-delivery claim for the suspect. Returns false if no suspect is waiting.
     pub(super) fn begin_search(&mut self) -> bool {
-        if let State::Waiting { claims, .. } = &mut self.state {
-            *claims = claims.saturating_sub(1);
+        if let Some(pause) = self.pause.as_mut().filter(|pause| pause.run.is_none()) {
+            pause.claims = pause.claims.saturating_sub(1);
             self.is_search = true;
         }
         self.is_search
@@ -222,8 +208,8 @@ impl PoisonIsolation {
     /// because the claims kept returning other deliveries or returned nothing.
     pub(super) fn end_search(&mut self, active: usize, now: Duration) -> bool {
         self.is_search = false;
-        let gives_up =
-            matches!(self.state, State::Waiting { claims, .. } if claims == 0 || active == 0);
+        let has_no_claims: bool = self.pause.is_some_and(|pause| pause.claims == 0);
+        let gives_up: bool = self.waits() && (has_no_claims || active == 0);
         if gives_up {
             self.open(now);
         }
@@ -232,35 +218,27 @@ impl PoisonIsolation {
 
     /// Records that the suspect has started as `run`.
     pub(super) fn runs(&mut self, run: usize, now: Duration) {
-        let since = match self.state {
-            State::Waiting { since, .. } | State::Running { since, .. } => since,
-            State::Open => now,
-        };
         self.suspects.pop_front();
-        self.state = State::Running {
-            run,
-            since,
+        self.pause = Some(Pause {
+            since: self.pause.map_or(now, |pause| pause.since),
             until: now + self.longest,
-        };
+            claims: 0,
+            run: Some(run),
+        });
     }
 
     /// Records that a run has ended. Returns whether it was the isolated one.
     pub(super) fn ended(&mut self, ended: usize, now: impl FnOnce() -> Duration) -> bool {
-        let since: Duration = match self.state {
-            State::Running { run, since, .. } if run == ended => since,
-            _ => return false,
+        let Some(pause) = self.pause.as_mut().filter(|pause| pause.run == Some(ended)) else {
+            return false;
         };
-        let (now, until): (Duration, Duration) = (now(), since + self.longest);
+        let (now, until): (Duration, Duration) = (now(), pause.since + self.longest);
         if self.suspects.is_empty() || now >= until {
             self.open(now);
         } else {
             // Allow one miss per remaining suspect, because a normal claim would release each of them again.
             let claims: usize = self.suspects.len() + 1;
-            self.state = State::Waiting {
-                since,
-                until,
-                claims,
-            };
+            (pause.run, pause.until, pause.claims) = (None, until, claims);
         }
         true
     }
@@ -291,11 +269,12 @@ mod tests {
         );
         assert!(poison.member.enter());
         let until = Duration::from_secs(30);
-        poison.state = State::Waiting {
+        poison.pause = Some(Pause {
             since: Duration::ZERO,
             until,
             claims: 10,
-        };
+            run: None,
+        });
         poison.let_others_go_on(until / 2);
         assert!(!other.may_claim());
         poison.let_others_go_on(until);
