@@ -3,12 +3,10 @@
 //! These walk the events from the oldest, under the mutex: a page costs what it passes over, and a
 //! cursor skips all before it.
 
-use std::sync::Arc;
-
 use smallvec::SmallVec;
 
 use super::state::{Delivery, EventRow, Place, State, Status};
-use crate::envelope::{Envelope, RawPayload};
+use crate::envelope::Envelope;
 use crate::store::{
     DeliveryId, DeliveryPage, DeliveryQuery, DeliveryRecord, DeliveryStatus, EventPage, EventQuery,
     MAX_PAGE, PurgeRequest, Purged,
@@ -17,80 +15,38 @@ use crate::store::{
 impl State {
     pub(super) fn list(&self, query: &DeliveryQuery) -> DeliveryPage {
         let limit = query.limit.clamp(1, MAX_PAGE);
-
-        let start = query
-            .after
-            .as_ref()
-            .map_or(i64::MIN, |cursor| cursor.position);
+        let (key, after) = (query.key.as_ref(), query.after.as_ref());
+        let handler = |delivery: &Delivery| &self.queues[delivery.queue].handler;
+        let is_wanted = |position: i64, event: &Envelope, delivery: &Delivery| {
+            let (own, status) = (handler(delivery), public_status(delivery.status));
+            query.event_type.iter().all(|of| *of == event.event_type)
+                && (key.is_none() || key == event.key.as_ref())
+                && query.status.is_none_or(|wanted| wanted == status)
+                && query.handler.as_ref().is_none_or(|wanted| wanted == own)
+                && after.is_none_or(|at| (at.position, &at.handler) < (position, own))
+        };
+        let start: i64 = after.map_or(i64::MIN, |cursor| cursor.position);
         let rows = self.events.range(start..).flat_map(|(&position, row)| {
-            let found = self.matching(query, position, row).into_iter();
-            found.map(move |delivery| (position, self.record(row, delivery)))
+            let mut found: SmallVec<&Delivery, 4> = row.deliveries.iter().collect();
+            found.retain(|one| is_wanted(position, &row.event, one));
+            found.sort_unstable_by_key(|one| handler(one));
+            found
+                .into_iter()
+                .map(move |one| (position, self.record(row, one)))
         });
         DeliveryPage::of(rows.take(limit + 1).collect(), limit)
     }
 
     pub(super) fn list_events(&self, query: &EventQuery) -> EventPage {
         let limit = query.limit.clamp(1, MAX_PAGE);
-        let wanted = |event: &&Arc<Envelope<RawPayload>>| {
-            query
-                .event_type
-                .as_ref()
-                .is_none_or(|wanted| *wanted == event.event_type)
+        let is_wanted = |event: &&Envelope| {
+            query.event_type.iter().all(|of| *of == event.event_type)
                 && query.after.as_ref().is_none_or(|after| event.id > *after)
         };
-        let mut found: Vec<_> = self
-            .events
-            .values()
-            .map(|row| &row.event)
-            .filter(wanted)
-            .collect();
-        found.sort_unstable_by(|one, other| one.id.cmp(&other.id));
-        EventPage::of(
-            found
-                .into_iter()
-                .take(limit + 1)
-                .map(|event| (**event).clone())
-                .collect(),
-            limit,
-        )
-    }
-
-    /// The deliveries of an event that the query asks for, by handler.
-    fn matching<'a>(
-        &'a self,
-        query: &DeliveryQuery,
-        position: i64,
-        row: &'a EventRow,
-    ) -> SmallVec<&'a Delivery, 4> {
-        let event = &row.event;
-        let is_other_event = query
-            .event_type
-            .as_ref()
-            .is_some_and(|wanted| *wanted != event.event_type)
-            || query
-                .key
-                .as_ref()
-                .is_some_and(|wanted| event.key.as_ref() != Some(wanted));
-        if is_other_event {
-            return SmallVec::new();
-        }
-        let handler = |delivery: &Delivery| &self.queues[delivery.queue].handler;
-        let is_wanted = |delivery: &&Delivery| {
-            query
-                .status
-                .is_none_or(|wanted| wanted == public_status(delivery.status))
-                && query
-                    .handler
-                    .as_ref()
-                    .is_none_or(|wanted| wanted == handler(delivery))
-                && query
-                    .after
-                    .as_ref()
-                    .is_none_or(|at| (at.position, &at.handler) < (position, handler(delivery)))
-        };
-        let mut found: SmallVec<&Delivery, 4> = row.deliveries.iter().filter(is_wanted).collect();
-        found.sort_unstable_by_key(|delivery| handler(delivery));
-        found
+        let events = self.events.values().map(|row| &*row.event);
+        let mut found: Vec<&Envelope> = events.filter(is_wanted).collect();
+        found.sort_unstable_by_key(|event| &event.id);
+        EventPage::of(found.into_iter().take(limit + 1).cloned().collect(), limit)
     }
 
     fn record(&self, row: &EventRow, delivery: &Delivery) -> DeliveryRecord {
