@@ -314,7 +314,7 @@ impl<S: EventStore> RelayBusBuilder<S> {
         self
     }
 
-    /// Provides an instance of handlers, unless it is there already.
+    /// Adds a catalog's handlers, and provides their instance unless it is there already.
     fn with_catalog<T: Send + Sync + 'static>(
         mut self,
         value: Arc<T>,

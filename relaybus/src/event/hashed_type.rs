@@ -73,7 +73,7 @@ impl HashedType {
 }
 
 /// Event types of derived events are always `'static`.
-pub(crate) const fn type_name_of<E: Event>() -> &'static str {
+const fn type_name_of<E: Event>() -> &'static str {
     let event_type = E::TYPE;
     let name = event_type.static_name();
     // A constant cannot run a destructor, and a static name has nothing to free.

@@ -29,20 +29,12 @@ pub(super) struct Place {
 }
 
 /// The status of a delivery.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Status {
-    #[default]
     Pending,
-    Processing {
-        session: i64,
-    },
-    Completed {
-        at: Timestamp,
-    },
-    Dead {
-        at: Timestamp,
-        is_parked: bool,
-    },
+    Processing { session: i64 },
+    Completed { at: Timestamp },
+    Dead { at: Timestamp, is_parked: bool },
 }
 
 impl Status {
@@ -52,7 +44,7 @@ impl Status {
 }
 
 /// One event for one handler.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug)]
 pub(super) struct Delivery {
     pub(super) queue: usize,
     pub(super) status: Status,
@@ -342,7 +334,13 @@ impl State {
             queue,
             status,
             due_at,
-            ..Delivery::default()
+            attempts: 0,
+            claims: 0,
+            rejoins: false,
+            last_error: None,
+            error_id: None,
+            failures: Vec::new(),
+            is_announced: false,
         });
         let key = row.key.as_ref();
         if key.is_none() && !row.event.headers.is_empty() {

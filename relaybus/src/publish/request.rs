@@ -14,7 +14,7 @@ use super::batch::EventBatch;
 use super::draft::Draft;
 use super::prepare::{PublishSettings, prepare};
 use super::target::Target;
-use super::timer::{self};
+use super::timer;
 use crate::duration::IntoDuration;
 use crate::engine::{Announcement, Engine};
 use crate::envelope::Envelope;

@@ -20,7 +20,7 @@ fn rewritten(value: &Value, change: &dyn Fn(&mut Map<String, Value>)) -> Value {
             if map.get(WRITTEN).is_some_and(Value::is_array) {
                 change(&mut map);
             }
-            // Sorted by hand: a feature of `serde_json` keeps the order of insertion.
+            // Sorted here, because a feature of `serde_json` keeps the order of insertion.
             map.sort_keys();
             for key in ["required", WRITTEN] {
                 // A field may be called so too: it has an object or a boolean.
