@@ -554,7 +554,7 @@ impl DeadLetters {
     }
 
     /// The part of the selection that a store has an index for.
-    pub(super) fn range(&self) -> DeadRange {
+    pub(crate) fn range(&self) -> DeadRange {
         filter_of!(self).range(self.handler.clone())
     }
 

@@ -387,7 +387,7 @@ impl InFlight {
                 .any(|run| run.orphaned && run.subject == *subject)
     }
 
-    /// Computes the capacity that these runs free when they end. `last` is an earlier result whose allocation is
+    /// Computes the capacity that these runs free when they end. The result overwrites `freed`, whose allocation is
     /// reused.
     pub(super) fn freed(&self, runs: impl Iterator<Item = usize>, freed: &mut Freed) {
         freed.handlers.clear();
