@@ -55,7 +55,8 @@ impl HandlerContext {
     /// Makes this the context of a call that also takes these deliveries.
     pub(crate) fn with_others(mut self, others: &[Claimed]) -> Self {
         let ids = others.iter().map(|other| other.lease.event_id.as_str());
-        self.others = Some(stable_hash(&ids.collect::<Vec<&str>>().join("\n")));
+        let hash = || stable_hash(&ids.collect::<Vec<&str>>().join("\n"));
+        self.others = (!others.is_empty()).then(hash);
         self
     }
 
@@ -168,7 +169,7 @@ impl HandlerContext {
     /// # Errors
     /// Returns `RELAYBUS_CONFIGURATION` if no value of this type was provided.
     pub fn state<T: ?Sized + Send + Sync + 'static>(&self) -> Result<State<T>> {
-        self.states.state()
+        self.states.required().cloned().map(State)
     }
 
     /// Returns a token that is cancelled when the handler times out, the bus shuts down, or this worker loses its lease

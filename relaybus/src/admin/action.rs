@@ -334,6 +334,16 @@ impl Action {
         }
     }
 
+    /// The handler and the start of a backfill, if this is one.
+    pub(crate) fn backfill(&self) -> Option<(&HandlerId, Option<Timestamp>)> {
+        match self {
+            Self::Backfill { handler, since } | Self::BackfillAgain { handler, since } => {
+                Some((handler, *since))
+            }
+            _ => None,
+        }
+    }
+
     /// Returns a short label for the action, such as `Requeue` or `Run now`.
     #[must_use]
     pub fn verb(&self) -> &'static str {
@@ -544,7 +554,7 @@ impl DeadLetters {
     }
 
     /// The part of the selection that a store has an index for.
-    pub(super) fn range(&self) -> DeadRange {
+    pub(crate) fn range(&self) -> DeadRange {
         filter_of!(self).range(self.handler.clone())
     }
 

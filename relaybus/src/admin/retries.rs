@@ -1,17 +1,15 @@
 //! Plans and applies the actions on many of a handler's retries.
 
-use super::deliveries::Deliveries;
-use super::filters::{Retries, filter_of};
+use super::filters::{Retries, filter_of, is_retry};
 use super::give_up::Parking;
 use super::handle::Admin;
-use super::next_change::NextChange;
 use super::plan::Plan;
-use super::records::Progress;
+use super::records::{Changes, Progress};
 use super::words::{counted, exactly};
 use crate::clock::Timestamp;
 use crate::error::Result;
 use crate::store::MAX_PAGE;
-use crate::store::operate::{Change, Count, Delivery, Page};
+use crate::store::operate::{Change, Count, Delivery, Listing, Page};
 
 /// How many retries one transaction changes. Each takes a statement of its own.
 const BATCH: usize = 100;
@@ -29,18 +27,11 @@ impl Admin {
         planned_at: Timestamp,
         due_after: Option<Timestamp>,
     ) -> Result<Page<Delivery>> {
-        let query = Deliveries {
-            handler: Some(selection.handler.clone()),
-            key: selection.key.clone(),
-            event_type: selection.event_type.clone(),
-            error: selection.error,
-            since: selection.since,
-            until: selection.until,
-            retrying: true,
-            after,
-            ..Deliveries::default()
-        };
-        let mut page: Page<Delivery> = self.unredacted(&query, limit).await?;
+        let listing = |handler| Listing::unfinished(handler, selection.key.as_ref());
+        let is_wanted = |one: &Delivery| filter_of!(selection).has(one) && is_retry(one);
+        let (handler, after) = (Some(&selection.handler), after.as_deref());
+        let page = self.across(handler, after, limit, listing, is_wanted);
+        let mut page: Page<Delivery> = page.await?;
         page.items
             .retain(|one| match (one.failures.last(), due_after) {
                 (Some(failure), _) if failure.at > planned_at => false,
@@ -142,9 +133,9 @@ impl Admin {
         &self,
         progress: &mut Progress,
         selection: &Retries,
-    ) -> Result<NextChange> {
+    ) -> Result<Changes> {
         let now: Timestamp = progress.updated_at;
-        let mut changes: Vec<(Change, Timestamp)> = Vec::new();
+        let mut changes: Changes = Vec::new();
         for retry in self.next_retries(progress, selection, Some(now)).await? {
             let last_due_at: Option<Timestamp> = progress.last_due_at;
             let due_at: Timestamp = progress.next_due_time();
@@ -156,7 +147,7 @@ impl Admin {
             progress.note_tried(&retry.id);
             changes.push((Change::RunNow(Box::new(retry)), due_at));
         }
-        Ok(NextChange::Each(changes))
+        Ok(changes)
     }
 
     pub(super) async fn next_give_up_retries(
@@ -164,12 +155,10 @@ impl Admin {
         progress: &mut Progress,
         selection: &Retries,
         release: bool,
-    ) -> Result<NextChange> {
+    ) -> Result<Changes> {
         let parking: Parking = self.parking(&selection.handler, release).await?;
         let retries: Vec<Delivery> = self.next_retries(progress, selection, None).await?;
-        let changes = retries
-            .into_iter()
-            .map(|retry| (parking.give_up(Box::new(retry)), progress.updated_at));
-        Ok(NextChange::Each(changes.collect()))
+        let give_up = |retry: Delivery| parking.give_up(Box::new(retry));
+        Ok(progress.timed(retries.into_iter().map(give_up)))
     }
 }

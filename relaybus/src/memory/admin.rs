@@ -3,12 +3,10 @@
 //! These walk the events from the oldest, under the mutex: a page costs what it passes over, and a
 //! cursor skips all before it.
 
-use std::sync::Arc;
-
 use smallvec::SmallVec;
 
 use super::state::{Delivery, EventRow, Place, State, Status};
-use crate::envelope::{Envelope, RawPayload};
+use crate::envelope::Envelope;
 use crate::store::{
     DeliveryId, DeliveryPage, DeliveryQuery, DeliveryRecord, DeliveryStatus, EventPage, EventQuery,
     MAX_PAGE, PurgeRequest, Purged,
@@ -17,80 +15,38 @@ use crate::store::{
 impl State {
     pub(super) fn list(&self, query: &DeliveryQuery) -> DeliveryPage {
         let limit = query.limit.clamp(1, MAX_PAGE);
-
-        let start = query
-            .after
-            .as_ref()
-            .map_or(i64::MIN, |cursor| cursor.position);
+        let (key, after) = (query.key.as_ref(), query.after.as_ref());
+        let handler = |delivery: &Delivery| &self.queues[delivery.queue].handler;
+        let is_wanted = |position: i64, event: &Envelope, delivery: &Delivery| {
+            let (own, status) = (handler(delivery), public_status(delivery.status));
+            query.event_type.iter().all(|of| *of == event.event_type)
+                && (key.is_none() || key == event.key.as_ref())
+                && query.status.is_none_or(|wanted| wanted == status)
+                && query.handler.as_ref().is_none_or(|wanted| wanted == own)
+                && after.is_none_or(|at| (at.position, &at.handler) < (position, own))
+        };
+        let start: i64 = after.map_or(i64::MIN, |cursor| cursor.position);
         let rows = self.events.range(start..).flat_map(|(&position, row)| {
-            let found = self.matching(query, position, row).into_iter();
-            found.map(move |delivery| (position, self.record(row, delivery)))
+            let mut found: SmallVec<&Delivery, 4> = row.deliveries.iter().collect();
+            found.retain(|one| is_wanted(position, &row.event, one));
+            found.sort_unstable_by_key(|one| handler(one));
+            found
+                .into_iter()
+                .map(move |one| (position, self.record(row, one)))
         });
         DeliveryPage::of(rows.take(limit + 1).collect(), limit)
     }
 
     pub(super) fn list_events(&self, query: &EventQuery) -> EventPage {
         let limit = query.limit.clamp(1, MAX_PAGE);
-        let wanted = |event: &&Arc<Envelope<RawPayload>>| {
-            query
-                .event_type
-                .as_ref()
-                .is_none_or(|wanted| *wanted == event.event_type)
+        let is_wanted = |event: &&Envelope| {
+            query.event_type.iter().all(|of| *of == event.event_type)
                 && query.after.as_ref().is_none_or(|after| event.id > *after)
         };
-        let mut found: Vec<_> = self
-            .events
-            .values()
-            .map(|row| &row.event)
-            .filter(wanted)
-            .collect();
-        found.sort_unstable_by(|one, other| one.id.cmp(&other.id));
-        EventPage::of(
-            found
-                .into_iter()
-                .take(limit + 1)
-                .map(|event| (**event).clone())
-                .collect(),
-            limit,
-        )
-    }
-
-    /// The deliveries of an event that the query asks for, by handler.
-    fn matching<'a>(
-        &'a self,
-        query: &DeliveryQuery,
-        position: i64,
-        row: &'a EventRow,
-    ) -> SmallVec<&'a Delivery, 4> {
-        let event = &row.event;
-        let is_other_event = query
-            .event_type
-            .as_ref()
-            .is_some_and(|wanted| *wanted != event.event_type)
-            || query
-                .key
-                .as_ref()
-                .is_some_and(|wanted| event.key.as_ref() != Some(wanted));
-        if is_other_event {
-            return SmallVec::new();
-        }
-        let handler = |delivery: &Delivery| &self.queues[delivery.queue].handler;
-        let is_wanted = |delivery: &&Delivery| {
-            query
-                .status
-                .is_none_or(|wanted| wanted == public_status(delivery.status))
-                && query
-                    .handler
-                    .as_ref()
-                    .is_none_or(|wanted| wanted == handler(delivery))
-                && query
-                    .after
-                    .as_ref()
-                    .is_none_or(|at| (at.position, &at.handler) < (position, handler(delivery)))
-        };
-        let mut found: SmallVec<&Delivery, 4> = row.deliveries.iter().filter(is_wanted).collect();
-        found.sort_unstable_by_key(|delivery| handler(delivery));
-        found
+        let events = self.events.values().map(|row| &*row.event);
+        let mut found: Vec<&Envelope> = events.filter(is_wanted).collect();
+        found.sort_unstable_by_key(|event| &event.id);
+        EventPage::of(found.into_iter().take(limit + 1).cloned().collect(), limit)
     }
 
     fn record(&self, row: &EventRow, delivery: &Delivery) -> DeliveryRecord {
@@ -134,33 +90,34 @@ impl State {
         let start = self.purge_from;
         let mut purged = Purged::default();
         let mut left = request.limit;
-        let mut doomed: Vec<Doomed> = Vec::new();
+        let (mut deliveries, mut events): (Vec<Place>, Vec<i64>) = Default::default();
         for (&position, row) in self.events.range(start..).chain(self.events.range(..start)) {
-            let Some(found) = Doomed::find(position, row, request) else {
+            let past = row.deliveries.iter().filter(|one| is_past(one, request));
+            let (count, last_use) = (
+                past.clone().count(),
+                row.completed_at.unwrap_or(row.stored_at),
+            );
+            let is_old: bool = Some(last_use) < request.completed_before;
+            let takes_event: bool = is_old && count == row.deliveries.len();
+            if count == 0 && !takes_event {
                 continue;
-            };
+            }
             if left == 0 {
                 purged.more = true;
                 self.purge_from = position;
                 break;
             }
             // An event goes with all it has, so a call may delete a few rows more than its limit.
-            left = left.saturating_sub(found.queues.len() + usize::from(found.event));
-            doomed.push(found);
+            left = left.saturating_sub(count + usize::from(takes_event));
+            deliveries.extend(past.map(|&Delivery { queue, .. }| Place { queue, position }));
+            events.extend(takes_event.then_some(position));
         }
-        for Doomed {
-            position,
-            queues,
-            event,
-        } in doomed
-        {
-            for queue in queues {
-                self.purge_delivery(Place { queue, position }, &mut purged);
-            }
-            if event && let Some(row) = self.events.remove(&position) {
-                self.ids.remove(&row.event.id);
-                purged.events += 1;
-            }
+        for place in deliveries {
+            self.purge_delivery(place, &mut purged);
+        }
+        for row in events.iter().filter_map(|at| self.events.remove(at)) {
+            self.ids.remove(&row.event.id);
+            purged.events += 1;
         }
         purged
     }
@@ -177,33 +134,6 @@ impl State {
             }
             Some(Status::Pending | Status::Processing { .. }) | None => {}
         }
-    }
-}
-
-/// What of an event is to be purged: the deliveries in these queues, and the event itself.
-struct Doomed {
-    position: i64,
-    queues: SmallVec<usize, 2>,
-    event: bool,
-}
-
-impl Doomed {
-    fn find(position: i64, row: &EventRow, request: &PurgeRequest) -> Option<Self> {
-        let past = row
-            .deliveries
-            .iter()
-            .filter(|delivery| is_past(delivery, request));
-        let queues: SmallVec<usize, 2> = past.map(|delivery| delivery.queue).collect();
-        let last_use = row.completed_at.unwrap_or(row.stored_at);
-        let event = queues.len() == row.deliveries.len()
-            && request
-                .completed_before
-                .is_some_and(|before| last_use < before);
-        (event || !queues.is_empty()).then_some(Self {
-            position,
-            queues,
-            event,
-        })
     }
 }
 

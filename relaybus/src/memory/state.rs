@@ -39,13 +39,7 @@ pub(super) enum Status {
 
 impl Status {
     pub(super) fn is_parked(self) -> bool {
-        matches!(
-            self,
-            Self::Dead {
-                is_parked: true,
-                ..
-            }
-        )
+        matches!(self, Self::Dead { is_parked, .. } if is_parked)
     }
 }
 
@@ -179,15 +173,6 @@ pub(super) struct Queue {
 }
 
 impl Queue {
-    fn new(handler: HandlerId) -> Self {
-        Self {
-            handler,
-            due: DueSet::default(),
-            keys: HashMap::new(),
-            counts: Counts::default(),
-        }
-    }
-
     /// The positions behind `position` in the run that holds it.
     pub(super) fn behind(&self, key: &OrderingKey, position: i64) -> SmallVec<i64, 8> {
         let run = self.keys.get(key).map_or(&[][..], |chain| &chain.run);
@@ -231,28 +216,15 @@ impl Queue {
         if let Some(status) = to {
             *self.counts.of(status) += 1;
         }
-        match key {
-            None => self.reindex_unkeyed(entry, from, to),
-            Some(key) => self.reindex_keyed(key, entry, from, to),
-        }
-    }
-
-    fn reindex_unkeyed(&mut self, entry: Due, from: Option<Status>, to: Option<Status>) {
-        if from == Some(Status::Pending) {
-            self.due.remove(&entry);
-        }
-        if to == Some(Status::Pending) {
-            self.due.insert(entry);
-        }
-    }
-
-    fn reindex_keyed(
-        &mut self,
-        key: &OrderingKey,
-        entry: Due,
-        from: Option<Status>,
-        to: Option<Status>,
-    ) {
+        let Some(key) = key else {
+            if from == Some(Status::Pending) {
+                self.due.remove(&entry);
+            }
+            if to == Some(Status::Pending) {
+                self.due.insert(entry);
+            }
+            return;
+        };
         let (due_at, position) = entry;
         let chain = match self.keys.get_mut(key) {
             Some(chain) => chain,
@@ -261,17 +233,13 @@ impl Queue {
         match from {
             Some(Status::Pending) => drop(chain.pending.remove(&position)),
             Some(Status::Processing { .. }) => chain.run.retain(|held| *held != position),
-            Some(Status::Dead {
-                is_parked: true, ..
-            }) => drop(chain.parked.remove(&position)),
+            Some(status) if status.is_parked() => drop(chain.parked.remove(&position)),
             Some(Status::Completed { .. } | Status::Dead { .. }) | None => {}
         }
         match to {
             Some(Status::Pending) => drop(chain.pending.insert(position, due_at)),
             Some(Status::Processing { .. }) => chain.run.push(position),
-            Some(Status::Dead {
-                is_parked: true, ..
-            }) => drop(chain.parked.insert(position)),
+            Some(status) if status.is_parked() => drop(chain.parked.insert(position)),
             Some(Status::Completed { .. } | Status::Dead { .. }) | None => {}
         }
         chain.relist(&mut self.due);
@@ -340,7 +308,12 @@ impl State {
             return queue;
         }
         let queue = self.queues.len();
-        self.queues.push(Queue::new(handler.clone()));
+        self.queues.push(Queue {
+            handler: handler.clone(),
+            due: DueSet::default(),
+            keys: HashMap::new(),
+            counts: Counts::default(),
+        });
         self.names.insert(handler.clone(), queue);
         queue
     }
