@@ -225,7 +225,7 @@ pub(crate) async fn a_pause_releases_a_throttled_delivery_to_an_erasure_or_an_op
     });
     let bus = RelayBus::builder(store(database).await)
         .dispatcher(quick())
-        .handler(hooks.key_rate(1, Duration::from_secs(6)));
+        .handler(hooks.key_rate(1, Duration::from_secs(20)));
     let bus: RelayBus = bus.build().unwrap();
     start(&bus).await.unwrap();
     for (customer, id) in [
