@@ -44,6 +44,17 @@ where
     tokio::spawn(future)
 }
 
+/// Aborts the task when dropped, so that no background task outlives its owner. The type of tokio-util needs a feature that
+/// adds a procedural macro to every user's build.
+#[derive(Debug)]
+pub(crate) struct AbortOnDrop(pub(crate) JoinHandle<()>);
+
+impl Drop for AbortOnDrop {
+    fn drop(&mut self) {
+        self.0.abort();
+    }
+}
+
 /// The random generator of a bus.
 #[derive(Debug, Default)]
 pub(crate) struct Chance(Mutex<fastrand::Rng>);

@@ -4,7 +4,6 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 
 use tokio::sync::Notify;
-use tokio_util::task::AbortOnDropHandle;
 
 use super::announcer::Announcer;
 use super::reporter::Reporter;
@@ -21,7 +20,7 @@ use crate::panics::lock;
 use crate::registry::States;
 use crate::store::{EventStore, WatchGuard};
 use crate::subscriptions::worker;
-use crate::task;
+use crate::task::{self, AbortOnDrop};
 use crate::timers::Timers;
 use crate::transport::Inbox;
 
@@ -66,7 +65,7 @@ pub(super) enum State {
 #[derive(Default)]
 pub(super) struct Running {
     pub(super) dispatchers: Vec<Dispatcher>,
-    pub(super) background: Vec<AbortOnDropHandle<()>>,
+    pub(super) background: Vec<AbortOnDrop>,
     pub(super) watch: Option<WatchGuard>,
     pub(super) reporting: Option<background::Reporting>,
 }

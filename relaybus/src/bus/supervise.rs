@@ -16,7 +16,6 @@ use futures_util::FutureExt;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
-use tokio_util::task::AbortOnDropHandle;
 
 use crate::dispatch::{Assignment, DispatchLoop, Phase, Shared};
 use crate::engine::Engine;
@@ -25,7 +24,7 @@ use crate::escaped::Escaped;
 use crate::observe::Stage;
 use crate::panics::{lock, panic_text};
 use crate::registry::States;
-use crate::task;
+use crate::task::{self, AbortOnDrop};
 
 /// Wait after the first panic, doubled up to the longest.
 const FIRST_WAIT: Duration = Duration::from_secs(1);
@@ -74,7 +73,7 @@ async fn supervised(
 /// Background tasks of a bus. Dropping this value aborts them.
 pub(super) struct Tasks {
     engine: Arc<Engine>,
-    pub(super) running: Vec<AbortOnDropHandle<()>>,
+    pub(super) running: Vec<AbortOnDrop>,
 }
 
 impl Tasks {
@@ -91,15 +90,14 @@ impl Tasks {
         mut work: impl FnMut(Arc<Engine>) -> F + Send + 'static,
     ) {
         let engine = self.engine.clone();
-        self.running
-            .push(AbortOnDropHandle::new(task::spawn(async move {
-                let mut waits = Waits(FIRST_WAIT);
-                while let Some((wait, _)) =
-                    supervised(&engine, what, stage, &mut waits, work(engine.clone())).await
-                {
-                    engine.clock.sleep(wait).await;
-                }
-            })));
+        self.running.push(AbortOnDrop(task::spawn(async move {
+            let mut waits = Waits(FIRST_WAIT);
+            while let Some((wait, _)) =
+                supervised(&engine, what, stage, &mut waits, work(engine.clone())).await
+            {
+                engine.clock.sleep(wait).await;
+            }
+        })));
     }
 }
 
