@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
+use relaybus::admin::{Action, DeadLetters, HandlerId};
 use relaybus::bus::IsSerializationFailure;
 use relaybus::store::{DeliveryStatus, IsolationLevel};
 use relaybus::{
@@ -140,6 +141,9 @@ async fn a_handler_that_ends_its_transaction_gets_an_error() {
             (1, effects),
             "{sql}"
         );
+        let requeue = Action::requeue(DeadLetters::of(HandlerId::from_static("sends")));
+        let warnings: Vec<String> = bus.admin().plan(requeue).await.unwrap().warnings;
+        assert!(warnings.concat().contains("writes may be stored"), "{sql}");
         store.parts().backend.close().await.unwrap();
     }
 }

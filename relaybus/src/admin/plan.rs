@@ -132,7 +132,7 @@ impl Admin {
         let id = format!("{:032x}", Chance::default().bits());
         let mut plan = Plan::new(id, at, action);
         self.describe(&mut plan).await?;
-        self.warn_of_crashes(&mut plan).await?;
+        self.warn_of_harmful_runs(&mut plan).await?;
         Ok(plan)
     }
 

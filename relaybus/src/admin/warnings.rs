@@ -6,10 +6,10 @@ use super::action::{Action, DeadLetters};
 use super::deliveries::event_ids;
 use super::handle::Admin;
 use super::plan::Plan;
-use super::problems::has_crashed_workers;
+use super::problems::{error_code, has_crashed_workers};
 use super::selection::BATCH;
 use super::words::number;
-use crate::error::Result;
+use crate::error::{Error, Result};
 use crate::event::EventId;
 use crate::handler_id::HandlerId;
 use crate::store::operate::bodies::EVENTS_AT_ONCE;
@@ -61,8 +61,9 @@ impl Admin {
         Ok(())
     }
 
-    /// A poison message that is requeued, resumed or run early crashes another worker. Only the first page is checked.
-    pub(super) async fn warn_of_crashes(&self, plan: &mut Plan) -> Result {
+    /// A poison message that is requeued, resumed or run early crashes another worker, and a handler that has committed by itself
+    /// writes twice. Only the first page is checked.
+    pub(super) async fn warn_of_harmful_runs(&self, plan: &mut Plan) -> Result {
         let found: Vec<Delivery> = match &plan.action {
             Action::Requeue { selection, .. } => self.selected(selection, None).await?.items,
             Action::Resume(PauseTarget { handler, key }) => {
@@ -72,6 +73,13 @@ impl Admin {
             Action::RunNow { delivery } => Vec::from_iter(self.located(delivery).await?),
             _ => return Ok(()),
         };
+        let ended: &str = Error::transaction_ended(None).code();
+        if matches!(plan.action, Action::Requeue { .. })
+            && !self.store.backend().capabilities().rejects_stray_writes
+            && let Some(one) = found.iter().find(|one| error_code(one) == Some(ended))
+        {
+            plan.warnings.push(format!("The transaction of {} ended early, so its writes may be stored, and a requeue would repeat them: check them first", one.id));
+        }
         plan.warnings.extend(found.into_iter().find(has_crashed_workers).map(|one| {
             format!("Workers crashed while they ran {}: unless the cause is fixed, it may crash a worker again", one.id)
         }));

@@ -218,6 +218,6 @@ pub(in crate::admin) fn has_crashed_workers(letter: &Delivery) -> bool {
     error_code(letter) == Some(exhausted.code()) || crashed_attempts(letter) >= SUSPECT_AFTER
 }
 
-pub(super) fn error_code(delivery: &Delivery) -> Option<&str> {
+pub(in crate::admin) fn error_code(delivery: &Delivery) -> Option<&str> {
     delivery.error.as_ref()?.code.as_deref()
 }

@@ -20,7 +20,7 @@ mod timers;
 mod workers;
 
 pub(super) use backlog::HUNG_AFTER;
-pub(super) use crashes::has_crashed_workers;
+pub(super) use crashes::{error_code, has_crashed_workers};
 pub use need::{Need, NeedKind};
 
 use super::handle::{Admin, answers};
