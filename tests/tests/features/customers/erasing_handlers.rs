@@ -164,7 +164,12 @@ async fn erase_beside(
     let first = bus.wait_for(&receipt, "privacy", "10m").await.unwrap();
     assert_eq!(first, DeliveryOutcome::Done);
     gate.close();
-    bus.until_idle().await.unwrap();
+    // `other` is postponed if it starts first, and `until_idle` would not wait for that.
+    until("both handlers have completed", async || {
+        let left = bus.statistics().await.unwrap();
+        left.pending + left.processing == 0
+    })
+    .await;
     bus.stop().await.unwrap();
     assert!(!database.dump().await.contains("gone-secret"));
 }
