@@ -70,9 +70,14 @@ async fn every_email_and_parcel_is_sent_once_despite_a_crash() {
     let mut series = metrics.lines().filter(|line| line.starts_with("relaybus_"));
     assert!(series.any(|line| line.contains(r#"service_name="shop""#)));
 
+    // The reminder for the bad address is due after all the others.
+    let dead = |shop: &Process| shop.log().matches("delivery dead").count();
+    wait_until("both emails to the bad address fail", async || {
+        (dead(&shop) >= 2).then_some(())
+    })
+    .await;
     shop.stop().await;
-    let dead = shop.log().matches("delivery dead").count();
-    assert_eq!(dead, 2, "emails to the bad address: {}", shop.log());
+    assert_eq!(dead(&shop), 2, "emails to the bad address: {}", shop.log());
     database.drop().await;
 }
 
