@@ -213,6 +213,10 @@ impl Templates {
         let (mut end, mut plain) = (0, 0);
         for (start, name) in &found {
             numbered.push_str(&text[end..*start]);
+            // SQLite plans a comparison with the value of a bare parameter, and then prepares the statement at every execution.
+            if self.allows_anonymous && numbered.ends_with("= ") {
+                numbered.push('+');
+            }
             let (number, uses) = numbers.get(name).copied().unwrap_or_default();
             if self.allows_anonymous && uses == 1 && number == plain + 1 {
                 plain += 1;

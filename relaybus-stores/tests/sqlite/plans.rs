@@ -164,12 +164,16 @@ async fn claims_do_not_sort_the_due_deliveries() {
     fixture.store.parts().backend.close().await.unwrap();
 }
 
-/// SQLite prepares a statement again at each execution if its `LIMIT` is a bare parameter.
+/// SQLite prepares a statement again at each execution if its `LIMIT` is a bare parameter, or if it filters by one.
 #[tokio::test]
-async fn no_statement_uses_a_bare_parameter_as_its_limit() {
+async fn no_statement_uses_a_bare_parameter_as_its_limit_or_filter() {
     let fixture = Fixture::new().await;
     let mut limits = 0;
     for (name, text) in fixture.store.texts(crate::variants::all(false)) {
+        assert!(
+            !text.contains("= $") && !text.contains("= ?"),
+            "`{name}` compares with a bare bind:\n{text}"
+        );
         let binds = |limit: &&str| limit.starts_with(['$', '?']);
         for limit in text.split("LIMIT ").skip(1).filter(binds) {
             limits += 1;
