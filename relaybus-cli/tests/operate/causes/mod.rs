@@ -340,6 +340,7 @@ fn a_browser_can_follow_the_links_of_each_problem_on_every_store() {
             }
             let site = Site::new(store, test);
             site.set_an_overdue_timer("trial:acme");
+            until(|| site.says("relaybus status", "has been due for"));
             browse(site, "trial:acme");
         }
     });

@@ -95,7 +95,7 @@ impl Site {
         browse_with(cli, self.database.folder(), [play, "on", text]);
     }
 
-    /// Sets a timer of the key `acme` that has been due for an hour.
+    /// Sets a timer of the key `acme` that has been due for an hour. A server uses its own clock, so there it is due in a second.
     pub(super) fn set_an_overdue_timer(&self, name: &str) {
         self.runtime.block_on(async {
             let options = StoreOptions {
@@ -108,9 +108,7 @@ impl Site {
             let bus = RelayBus::builder(store).clock(VirtualClock::starting_at(earlier.into()));
             let bus = bus.build().unwrap();
             let publish = bus.publish_detached(job(Some("acme"), ""));
-            // A delay would count from the server's clock.
-            let due: SystemTime = earlier + Duration::from_secs(1);
-            publish.at(due).timer(name).await.unwrap();
+            publish.delay("1s").timer(name).await.unwrap();
         });
     }
 
