@@ -132,7 +132,13 @@ impl Process {
 
     /// Freezes the process with `SIGSTOP`. Its connections stay open, but it does not respond.
     pub fn freeze(&self) -> Result<()> {
-        self.signal("STOP")
+        self.signal("STOP")?;
+        // The other threads keep running until the one that got the signal is scheduled.
+        if eventually(|| self.id().is_none_or(has_stopped)) {
+            Ok(())
+        } else {
+            Err(self.failure("does not freeze"))
+        }
     }
 
     /// Resumes a frozen process.
@@ -177,6 +183,14 @@ pub(crate) fn apart(command: &mut Command) -> &mut Command {
     command
 }
 
+/// Whether all threads of a process have stopped or ended. Only Linux can tell, so it is always true elsewhere.
+fn has_stopped(process: u32) -> bool {
+    let threads = fs::read_dir(format!("/proc/{process}/task"));
+    let mut statuses = (threads.into_iter().flatten().flatten())
+        .filter_map(|thread| fs::read_to_string(thread.path().join("status")).ok());
+    statuses.all(|status| status.contains("\nState:\tT") || status.contains("\nState:\tZ"))
+}
+
 /// Polls `condition`, and returns whether it became true before the timeout [`WAIT_TIMEOUT`].
 pub(crate) fn eventually(mut condition: impl FnMut() -> bool) -> bool {
     let wait = Wait::at_most(WAIT_TIMEOUT).every(Duration::from_millis(50));
@@ -208,6 +222,8 @@ mod tests {
                 .contains(state)
         };
         process.freeze().unwrap();
+        assert!(super::has_stopped(process.id().unwrap()));
+        assert!(!super::has_stopped(std::process::id()));
         assert!(eventually(|| is(") T")));
         process.thaw().unwrap();
         assert!(eventually(|| is(") S")));
