@@ -289,11 +289,10 @@ pub use encoding::limits::MAX_EVENT_BYTES;
 pub use error::is_serialization_failure;
 pub use options::{
     DEFAULT_CONNECTIONS, DEFAULT_PURGE_BATCH, DEFAULT_TABLE_PREFIX, DEFAULT_TAKEOVER_MARGIN,
-    PostgresStoreBuilder,
+    PostgresStoreBuilder, WakeUpMode,
 };
 pub use schema::{DEFAULT_SCHEMA, UpgradeStep};
 pub use transaction::PgTransaction;
-pub use wakeups::WakeUpMode;
 
 use crate::optional_steps::Goal;
 use crate::precompile::{outlined, precompile};
@@ -416,7 +415,7 @@ impl PostgresStore {
     fn open(options: PostgresStoreBuilder) -> Result<Self> {
         let names = Arc::new(options.names());
         let sql = Arc::new(Statements::new(&names, options.history));
-        let connections = Arc::new(Connections::new(&options)?);
+        let connections = Arc::new(options.open_pools()?);
         let wakeups = Arc::new(Wakeups::new(&options, &connections, sql.lock_key.clone())?);
         let schema = Arc::new(Schema::new(
             options.clone(),

@@ -20,6 +20,7 @@ pub(super) mod handle;
 mod handle_statements;
 pub(super) mod login;
 pub(super) mod own_locks;
+pub(super) mod own_pool;
 pub(super) mod own_statements;
 pub(super) mod pooled;
 pub(super) mod pooler;
@@ -37,18 +38,17 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use relaybus::Result;
 use sqlx::PgPool;
 use tokio::sync::Semaphore;
 
 use self::login::CurrentOptions;
+use self::own_pool::own_pool;
 use self::own_statements::trim;
 use self::pooler::ServerLink;
 use self::read_only::replace;
 use self::second_connection::WaitingSince;
 use super::background::{AbortOnDrop, spawn};
 use super::error::address_of;
-use super::options::{PostgresStoreBuilder, own_pool};
 
 /// How long a call waits for a free connection.
 pub(super) const CONNECTION_WAIT: Duration = Duration::from_secs(10);
@@ -84,9 +84,12 @@ pub(crate) struct Connections {
 }
 
 impl Connections {
-    pub(crate) fn new(options: &PostgresStoreBuilder) -> Result<Self> {
-        let link = Arc::new(ServerLink::new(options.prepared));
-        let (pool, owns_pool) = options.pool(&link)?;
+    pub(crate) fn new(
+        pool: PgPool,
+        owns_pool: bool,
+        link: Arc<ServerLink>,
+        has_listen_url: bool,
+    ) -> Self {
         let login = CurrentOptions::of_pool(&pool);
         // The tables refer to handlers by numbers, which the store caches. Each new connection of the main pool
         // invalidates that cache, because the database may have been restored from a backup, and events must not be
@@ -94,20 +97,20 @@ impl Connections {
         let internal_pool = own_pool(INTERNAL_CONNECTIONS, login.options(), &link, |_| {});
         let pools = vec![pool.clone(), internal_pool.clone()];
         let replacing = replace(Arc::clone(&link), pools, login.clone());
-        Ok(Self {
+        Self {
             _replacing: spawn(replacing),
             _trimming: spawn(trim(internal_pool.clone())),
             admin_query_permits: Arc::new(Semaphore::new(INTERNAL_CONNECTIONS as usize / 2)),
             address: address_of(&login.options()),
             waiting_since: WaitingSince::default(),
             is_pool_lent: AtomicBool::new(false),
-            has_listen_url: options.listen_url.is_some(),
+            has_listen_url,
             pool,
             owns_pool,
             login,
             internal_pool,
             link,
-        })
+        }
     }
 
     pub(crate) fn pool(&self) -> &PgPool {

@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use super::NOTIFY_INTERVAL;
+use super::repeats::NOTIFY_INTERVAL;
 
 /// How many publish calls may notify in quick succession. Each call counts, even within one transaction. Random arrivals
 /// are often close together even at a low rate, and the repeats for each call that may not notify cause empty claims.

@@ -29,7 +29,6 @@ mod repeats;
 use std::hash::{BuildHasher as _, RandomState};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
-use std::time::Duration;
 
 use relaybus::Result;
 use sqlx::AssertSqlSafe;
@@ -40,20 +39,16 @@ use self::allowance::Allowance;
 use self::listen_url::ListenUrl;
 pub(super) use self::listener::{start_listening, watch};
 use self::liveness_lock::LivenessLock;
-use self::repeats::Repeats;
+use self::repeats::{NOTIFY_INTERVAL, Repeats};
 use super::background::{AbortOnDrop, SERVER_TIMEOUT, sleep, spawn, timeout, within};
 use super::connection::Connections;
 use super::connection::login::CurrentOptions;
 use super::connection::pooler::{ServerLink, adapt_options, connect};
-use super::options::PostgresStoreBuilder;
+use super::options::{PostgresStoreBuilder, WakeUpMode};
 use crate::background::instant;
 use crate::postgres::background::lock;
 use crate::statements::Statement;
 use crate::waking::{Listeners, WakeTargets};
-
-/// The minimum interval between two `NOTIFY`s from the background task that wakes other processes. The wake-ups in
-/// between are merged into one.
-const NOTIFY_INTERVAL: Duration = Duration::from_millis(10);
 
 /// Wakes the dispatchers of this process, and exchanges notifications with other processes.
 pub(super) struct Wakeups {
@@ -294,18 +289,4 @@ impl Sending {
             sleep(NOTIFY_INTERVAL).await;
         }
     }
-}
-
-/// How a worker learns that another process has published events.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum WakeUpMode {
-    /// Publishers send `NOTIFY` and workers `LISTEN`. Notifications are coalesced. This is the default.
-    #[default]
-    Notify,
-    /// No notifications are sent or received, so a worker finds events from other processes at its next poll. Each
-    /// worker still keeps one connection open for its liveness lock.
-    ///
-    /// Use this mode behind a connection pooler in transaction mode if no process has a
-    /// [`listen_url`](super::PostgresStoreBuilder::listen_url) or a direct connection.
-    Poll,
 }

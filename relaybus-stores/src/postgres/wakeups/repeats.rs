@@ -9,9 +9,11 @@
 
 use std::time::{Duration, Instant};
 
-use super::NOTIFY_INTERVAL;
 use crate::waking::WakeTargets;
 
+/// The minimum interval between two `NOTIFY`s from the background task that wakes other processes. The wake-ups in
+/// between are merged into one.
+pub(super) const NOTIFY_INTERVAL: Duration = Duration::from_millis(10);
 /// The longest wait between two repeated wake-ups for a recent publish, whose transaction may not have committed yet.
 /// Once a publish is twice as old as this wait, it moves from `recent` to `old`, where it is repeated less often.
 const MAX_RECENT_WAIT: Duration = Duration::from_millis(2_560);
