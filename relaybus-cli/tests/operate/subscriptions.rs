@@ -136,7 +136,7 @@ fn new_and_resumed_backfills_print_their_progress() {
     drop(blocker);
     let printed: String = evening.sh(0, "relaybus actions continue 1 --yes");
     assert!(
-        printed.contains("120 deliveries added after scanning 146 events, and none of its types exists from before"),
+        printed.contains("120 deliveries added after scanning 146 events, and no event of its types is stored from before"),
         "{printed}"
     );
 }

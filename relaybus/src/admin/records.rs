@@ -324,7 +324,7 @@ impl Progress {
             && since.is_none_or(|since| since < oldest_at)
         {
             done += &format!(
-                ", and none of its types exists from before {}",
+                ", and no event of its types is stored from before {}",
                 time(oldest_at, self.updated_at)
             );
         }

@@ -77,10 +77,11 @@ fn constant_of(message: &str) -> String {
 /// The first line of a message, with each part that varies replaced by its kind: `<number>`, `<id>`,
 /// `<text>`, `<url>` or `<address>`.
 pub(crate) fn pattern_of(message: &str) -> String {
-    whole_pattern(message)
-        .chars()
-        .take(PATTERN_LENGTH)
-        .collect()
+    let whole = whole_pattern(message);
+    if whole.chars().count() <= PATTERN_LENGTH {
+        return whole;
+    }
+    (whole.chars().take(PATTERN_LENGTH - 1).chain(['…'])).collect()
 }
 
 fn whole_pattern(message: &str) -> String {
@@ -230,4 +231,18 @@ fn tells_a_status(word: &str) -> bool {
     ];
     let word = word.to_ascii_lowercase();
     TELLING.iter().any(|telling| word.ends_with(telling))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{PATTERN_LENGTH, pattern_of};
+
+    #[test]
+    fn only_a_shortened_pattern_ends_with_an_ellipsis() {
+        let longest = "no ".repeat(PATTERN_LENGTH / 3) + "é";
+        assert_eq!(pattern_of(&longest), longest);
+        let shortened = pattern_of(&format!("{longest} more"));
+        assert_eq!(shortened, longest.replace('é', "…"));
+        assert_eq!(pattern_of(&shortened), shortened);
+    }
 }

@@ -454,8 +454,7 @@ async fn a_backfill_after_a_purge_says_from_when_events_exist() {
         .unwrap()
         .remove(0)
         .outcome;
-    let expected =
-        "7 deliveries added after scanning 7 events, and none of its types exists from before";
+    let expected = "7 deliveries added after scanning 7 events, and no event of its types is stored from before";
     assert!(outcome.starts_with(expected), "{outcome}");
     assert_eq!(log.with(&outcome).len(), 1);
     let warnings: Vec<String> = api.admin().plan(backfill("h")).await.unwrap().warnings;
