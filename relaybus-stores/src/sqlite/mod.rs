@@ -198,8 +198,7 @@ use sqlx::pool::PoolConnection;
 use sqlx::sqlite::SqliteConnection;
 
 pub use append::MAX_EVENT_BYTES;
-pub use connection::writer::Durability;
-pub use options::{DEFAULT_TABLE_PREFIX, SqliteStoreBuilder};
+pub use options::{DEFAULT_TABLE_PREFIX, Durability, SqliteStoreBuilder};
 pub use transaction::{Sqlite, SqliteTransaction};
 
 use connection::Connections;

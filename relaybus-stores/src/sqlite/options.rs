@@ -1,13 +1,12 @@
 //! The options of the store: the path, the durability and the table prefix.
 
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use relaybus::{Error, Result};
 use sqlx::sqlite::{SqliteConnectOptions, SqliteJournalMode, SqliteSynchronous};
 
-use super::connection::BUSY_TIMEOUT;
 use super::connection::files::thread_name;
-use super::connection::writer::Durability;
 
 /// The default prefix of the store's table names.
 pub const DEFAULT_TABLE_PREFIX: &str = "relaybus_";
@@ -21,6 +20,20 @@ const STATEMENTS: usize = 128;
 /// The default size limit of the write-ahead log, in bytes. SQLite truncates the log to this size when it resets the
 /// log, and a sweep runs a checkpoint if the log is larger.
 const LOG_LIMIT: u64 = 64 * 1024 * 1024;
+/// SQLite's busy timeout: how long a statement waits while another connection holds the write lock.
+pub(super) const BUSY_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Which failures a committed transaction survives. This controls SQLite's `PRAGMA synchronous`.
+#[doc(alias = "synchronous", alias = "fsync")]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Durability {
+    /// A commit survives a crash or kill of the process. A power failure or an operating system crash may lose the
+    /// most recent transactions, but never part of a transaction. Commits do not wait for the disk.
+    Normal,
+    /// A commit also survives a power failure, because it waits until the data is on disk. This is the default.
+    #[default]
+    Full,
+}
 
 /// A builder for a [`SqliteStore`](crate::SqliteStore), returned by
 /// [`SqliteStore::builder`](crate::SqliteStore::builder).

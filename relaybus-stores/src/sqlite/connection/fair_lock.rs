@@ -50,12 +50,12 @@ use sqlx::sqlite::SqliteConnectOptions;
 use sqlx::{ConnectOptions, Connection, Executor};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
 
-use super::BUSY_TIMEOUT;
 use super::breaks::Breaks;
 use super::files::{beside, open_lock_file, thread_name};
 use super::neighbours::Neighbours;
 use crate::background::{elapsed_since, instant, sleep, timeout};
 use crate::sqlite::error::is_busy;
+use crate::sqlite::options::BUSY_TIMEOUT;
 
 /// How long a writer waits for the gate, the file lock with which processes take turns to write, before it tests
 /// SQLite's own write lock.

@@ -25,9 +25,6 @@ use self::writer::{Counters, Writer};
 use super::options::SqliteStoreBuilder;
 use super::sql::Sql;
 
-/// SQLite's busy timeout: how long a statement waits while another connection holds the write lock.
-pub(super) const BUSY_TIMEOUT: Duration = Duration::from_secs(5);
-
 /// How long a caller waits for a free connection from a pool.
 pub(super) const ACQUIRE_TIMEOUT: Duration = Duration::from_secs(5);
 

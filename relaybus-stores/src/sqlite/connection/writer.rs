@@ -34,6 +34,7 @@ use super::call::{Call, Outcome, run};
 use super::fair_lock::{FairLock, Role};
 use crate::background::{elapsed_since, instant, lock};
 use crate::sqlite::error;
+use crate::sqlite::options::Durability;
 
 /// A write that takes longer has probably waited for another transaction's lock.
 const SLOW_WRITE: Duration = Duration::from_millis(100);
@@ -264,16 +265,4 @@ impl State {
         *idle = Some(connection);
         Ok(results)
     }
-}
-
-/// Which failures a committed transaction survives. This controls SQLite's `PRAGMA synchronous`.
-#[doc(alias = "synchronous", alias = "fsync")]
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Durability {
-    /// A commit survives a crash or kill of the process. A power failure or an operating system crash may lose the
-    /// most recent transactions, but never part of a transaction. Commits do not wait for the disk.
-    Normal,
-    /// A commit also survives a power failure, because it waits until the data is on disk. This is the default.
-    #[default]
-    Full,
 }

@@ -46,9 +46,9 @@ use super::lease::session::{LastClaim, SqliteSession};
 use crate::background::instant;
 use crate::sqlite::connection::call::{rows, run};
 use crate::sqlite::connection::fair_lock::Role;
-use crate::sqlite::connection::writer::Durability;
 use crate::sqlite::encoding::args::Binds;
 use crate::sqlite::error::is_unmatched;
+use crate::sqlite::options::Durability;
 use statement::ClaimPlan;
 
 /// The maximum number of handlers in one claim statement, where each is one arm of a `UNION ALL`. Further handlers are
