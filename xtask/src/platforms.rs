@@ -112,7 +112,10 @@ fn run_in_clone(tally: &mut Tally) -> Outcome {
     let mut notes = Vec::new();
     for name in TESTS {
         // A laptop runs this many tests at once, and they share the limit of open files.
-        let ended = child::run(program(name).args(["--quiet", "--test-threads=10"]))?;
+        let mut tests = program(name);
+        tests.args(["--quiet", "--test-threads=10"]);
+        // Handlers share commits only on Linux, so other systems do not compile these tests.
+        let ended = child::run(tests.args(["--skip", "handler_commits::"]))?;
         notes.push(format!("{name}: {}", counted(ended, tally)?));
     }
     Ok(notes.join("; "))

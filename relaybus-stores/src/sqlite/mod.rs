@@ -100,9 +100,10 @@
 //! - A call's writes commit only after the later calls of its transaction, so a slow call delays them. Observers learn of each
 //!   attempt's start before its call, and of its end after the commit.
 //! - No call follows one that changes the schema or one of the settings above, leaves a temporary table or defers foreign keys.
-//! - A call that uses `reader`, or waits for a sqlx connection of your own, is undone and repeated alone if it followed others. The handler
-//!   then shares no commits until the bus restarts. relaybus recognizes your connection by sqlx's default thread name when it wakes the
-//!   call, so it can miss a call that never has to wait.
+//! - Deferred foreign keys are checked once for all calls, so a later call can make up for an earlier call's violation.
+//! - Before a second call, the store checks that the process has no other connection to the file, and trusts that for a second. A call
+//!   that uses `reader`, or waits for a newer sqlx connection, is undone and repeated alone if it followed others. In all these cases, the
+//!   handler shares no commits until the bus restarts.
 //! - A timeout or a shutdown during a long write statement ends the transaction, so the earlier calls are repeated.
 //! - A repeated call belongs to the same attempt, so `redelivered` stays `false`.
 //! - Deferred foreign keys are checked once, for all calls together. A call can therefore hide an earlier call's violation, if it turns

@@ -99,6 +99,7 @@ struct Probe {
     begun: AtomicUsize,
     turns: AtomicUsize,
     finished: AtomicUsize,
+    redelivered: AtomicUsize,
     /// Each call's transaction and event.
     calls: Mutex<Vec<(usize, String)>>,
 }
@@ -202,6 +203,7 @@ async fn effects_in(store: SqliteStore) -> String {
     let mut connection: SqliteConnection = SqliteConnection::connect(&url).await.unwrap();
     let names = sqlx::query_scalar("SELECT name FROM effects ORDER BY name");
     let names: Vec<String> = names.fetch_all(&mut connection).await.unwrap();
+    connection.close().await.unwrap();
     names.join(" ")
 }
 
@@ -224,6 +226,7 @@ async fn probe(path: &std::path::Path, slowdown: u32) -> Arc<Probe> {
         begun: AtomicUsize::new(0),
         turns: AtomicUsize::new(0),
         finished: AtomicUsize::new(0),
+        redelivered: AtomicUsize::new(0),
         calls: Mutex::default(),
     })
 }
@@ -233,8 +236,9 @@ fn builder<E: Event + Into<Job>>(
     options: fn(Handler) -> Handler,
 ) -> RelayBusBuilder<Store> {
     let called: Arc<Probe> = probe.clone();
-    let handler = Handler::transactional("h", move |event: Envelope<E>, tx, _| {
+    let handler = Handler::transactional("h", move |event: Envelope<E>, tx, context| {
         let probe: Arc<Probe> = called.clone();
+        (probe.redelivered).fetch_add(usize::from(context.redelivered()), SeqCst);
         Box::pin(async move {
             let handled = probe.handle(event.payload.into(), tx.connection()?).await;
             handled.map_err(|source| match source.downcast::<Error>() {
@@ -429,6 +433,23 @@ async fn a_call_that_reads_through_the_applications_pool_sees_the_earlier_calls(
     let rig: Rig = Rig::third("copy through a pool", |same| same).await;
     assert_eq!(rig.probe.calls(), "a b c | c | d");
     assert_eq!(rig.probe.effects().await, "2 a b c d");
+}
+
+#[tokio::test]
+async fn no_commit_is_shared_while_the_process_has_a_connection_of_its_own() {
+    let rig: Rig = Rig::new(10_000, |same| same).await;
+    let url: String = format!("sqlite:{}", rig.probe.store.path().display());
+    let _pool = sqlx::SqlitePool::connect(&url).await.unwrap();
+    rig.publish(jobs("a b c")).await;
+    rig.bus.drain().await.unwrap();
+    assert_eq!(rig.probe.calls(), "a | b | c");
+}
+
+#[tokio::test]
+async fn a_repeated_call_knows_that_it_is_redelivered() {
+    let rig: Rig = Rig::third(ORPHAN, |same| same).await;
+    assert_eq!(rig.probe.calls(), "a b c d | a | b | c | d");
+    assert_eq!(rig.probe.redelivered.load(SeqCst), 4);
 }
 
 #[tokio::test]

@@ -26,6 +26,7 @@ mod deleted_rows;
 mod early_ends;
 mod faults;
 mod files;
+#[cfg(target_os = "linux")]
 mod handler_commits;
 mod kit;
 #[allow(dead_code, reason = "some of these cases need a store with lanes")]

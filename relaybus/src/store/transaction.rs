@@ -144,8 +144,8 @@ pub trait StoreTransaction: Send + 'static {
     }
 
     /// Not public API. Sets a savepoint after a handler's call. Returns whether another call may follow, which must not notice
-    /// more of this one than its writes. Fails if a call that followed a savepoint must be undone, with a configuration error if it has
-    /// read outside the transaction.
+    /// more of this one than its writes. Fails if a call that followed a savepoint must be undone, with a configuration error if the
+    /// handler may read outside the transaction.
     #[doc(hidden)]
     fn __savepoint(&mut self) -> BoxFuture<'_, Result<bool>> {
         Box::pin(async { Ok(false) })

@@ -34,6 +34,8 @@ pub(crate) struct Neighbours {
     /// where the store cannot search.
     has_others: AtomicBool,
     searched_at: Mutex<Option<Instant>>,
+    /// When this process was last found to have no such connection.
+    alone_at: Mutex<Option<Instant>>,
     marker: Mutex<Option<File>>,
 }
 
@@ -43,6 +45,7 @@ impl Neighbours {
             path: path.to_owned(),
             has_others: AtomicBool::new(!IS_LINUX),
             searched_at: Mutex::default(),
+            alone_at: Mutex::default(),
             marker: Mutex::default(),
         }
     }
@@ -51,6 +54,20 @@ impl Neighbours {
     /// busy worker takes breaks to let such a connection write.
     pub(crate) fn has_others(&self) -> bool {
         self.has_others.load(Ordering::Relaxed)
+    }
+
+    /// Whether this process has a connection that no store has opened, through which a handler could read. A negative result
+    /// is reused for [`SEARCH_INTERVAL`]. Linux only.
+    pub(crate) async fn has_others_in_process(&self) -> bool {
+        if lock(&self.alone_at).is_some_and(|at| elapsed_since(at) < SEARCH_INTERVAL) {
+            return false;
+        }
+        let path: PathBuf = self.path.clone();
+        // A store's connection that closes during one search can look like another's.
+        let search = move || (0..2).all(|_| has_other_connections_in("self", &path));
+        let found: bool = spawn_blocking(search).await.unwrap_or(true);
+        *lock(&self.alone_at) = (!found).then(instant);
+        found
     }
 
     /// When any connection last wrote to the write-ahead log.
@@ -96,28 +113,28 @@ fn is_marked(path: &Path) -> bool {
     File::open(beside(path, MARKER_SUFFIX)).is_ok_and(|marker| marker.try_lock().is_err())
 }
 
-/// Whether any process has more connections to the file than its stores have opened. Every connection has one
-/// descriptor of the write-ahead log, but only a store's connection has a thread with the name from `thread_name`. A
-/// process with more such descriptors than such threads therefore has another connection.
 fn has_other_connections(path: &Path) -> bool {
-    let (log, name): (PathBuf, String) = (beside(path, "-wal"), thread_name(path));
-    let has_others = |process: u32| {
-        let entries = |folder: &str| {
-            let entries = fs::read_dir(format!("/proc/{process}/{folder}"));
-            entries
-                .into_iter()
-                .flatten()
-                .flatten()
-                .map(|entry| entry.path())
-        };
-        let files = entries("fd").filter(|file| fs::read_link(file).is_ok_and(|file| file == log));
-        // `/proc` hides the descriptors of another user's process. But the process has locked `CONNECTED_BYTE`, so it
-        // has at least one connection.
-        let connections: usize = files.count().max(1);
-        let threads = entries("task").filter(|thread| name_in(thread).as_ref() == Some(&name));
-        connections > threads.count()
-    };
+    let has_others = |process: u32| has_other_connections_in(&process.to_string(), path);
     lock_holders(path, CONNECTED_BYTE).is_none_or(|holders| holders.into_iter().any(has_others))
+}
+
+/// Whether a process that is connected to the file has more connections than its stores have opened. Every connection has one
+/// descriptor of the write-ahead log, but only a store's connection has a thread with the name from `thread_name`.
+fn has_other_connections_in(process: &str, path: &Path) -> bool {
+    let (log, name): (PathBuf, String) = (beside(path, "-wal"), thread_name(path));
+    let entries = |folder: &str| {
+        let entries = fs::read_dir(format!("/proc/{process}/{folder}"));
+        entries
+            .into_iter()
+            .flatten()
+            .flatten()
+            .map(|entry| entry.path())
+    };
+    let files = entries("fd").filter(|file| fs::read_link(file).is_ok_and(|file| file == log));
+    // `/proc` hides the descriptors of another user's process, which still has at least one connection.
+    let connections: usize = files.count().max(1);
+    let threads = entries("task").filter(|thread| name_in(thread).as_ref() == Some(&name));
+    connections > threads.count()
 }
 
 fn name_in(folder: &Path) -> Option<String> {

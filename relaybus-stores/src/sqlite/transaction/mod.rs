@@ -319,7 +319,10 @@ impl StoreTransaction for SqliteTransaction {
     fn __savepoint(&mut self) -> BoxFuture<'_, Result<bool>> {
         Box::pin(async {
             let pool: &TransactionPool = &self.transactions;
-            if pool.has_read_outside.load(Relaxed) {
+            let neighbours = self.db.connections.neighbours();
+            if pool.has_read_outside.load(Relaxed)
+                || !self.has_savepoint && neighbours.has_others_in_process().await
+            {
                 return Err(Error::configuration("the call must run alone"));
             }
             let statement = match self.has_savepoint {
