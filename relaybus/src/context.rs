@@ -26,6 +26,8 @@ pub struct HandlerContext {
     stored_at: Timestamp,
     /// A hash of the ids of the other events, in a call for a batch of several.
     others: Option<u64>,
+    /// Whether this attempt has already called the handler.
+    pub(crate) is_repeated: bool,
     session: Cancel,
     states: Arc<States>,
     /// Shared by the clones of this context: they are made with it.
@@ -46,6 +48,7 @@ impl HandlerContext {
             max_attempts,
             stored_at: claimed.stored_at,
             others: None,
+            is_repeated: false,
             session,
             states,
             token: OnceLock::new(),
@@ -121,10 +124,10 @@ impl HandlerContext {
     }
 
     /// Whether the handler may already have run for this delivery, because a worker took the delivery earlier and did
-    /// not complete it.
+    /// not complete it, or because this attempt repeats a call whose transaction was undone.
     #[must_use]
     pub fn redelivered(&self) -> bool {
-        self.lease.token.claims > 0
+        self.lease.token.claims > 0 || self.is_repeated
     }
 
     /// The fencing token of this attempt, which lets an external system detect outdated requests. The token's `claims`
@@ -209,6 +212,7 @@ pub fn context_without_bus(
         max_attempts,
         stored_at,
         others: None,
+        is_repeated: false,
         session: Cancel::default(),
         states: Arc::new(states),
         token: OnceLock::new(),
@@ -224,6 +228,7 @@ impl Clone for HandlerContext {
             max_attempts: self.max_attempts,
             stored_at: self.stored_at,
             others: self.others,
+            is_repeated: self.is_repeated,
             session: self.session.clone(),
             states: self.states.clone(),
             token: OnceLock::from(self.cancellation()),
