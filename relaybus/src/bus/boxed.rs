@@ -36,6 +36,7 @@ pub(super) fn run(lifecycle: &Arc<Lifecycle>, until: Until) -> BoxFuture<'_, Res
         lifecycle
             .prepare_manual_run(matches!(until, Until::OneRound))
             .await?;
+        let is_catching_up: bool = lifecycle.engine.subscribers.is_marked();
         let published = lifecycle.publish_due().await;
         let run = || {
             run_manually(
@@ -60,7 +61,8 @@ pub(super) fn run(lifecycle: &Arc<Lifecycle>, until: Until) -> BoxFuture<'_, Res
             && lifecycle.running_dispatchers().is_ok()
             && !lifecycle.would_await_itself()
         {
-            lifecycle.until_idle().await?;
+            // The run has already waited for a catch-up as long as it may.
+            lifecycle.until_idle(!is_catching_up).await?;
         }
         // A held handler or a failing schedule or timer must not hold up the other deliveries, so its error comes last.
         lifecycle.engine.subscribers.require_answers()?;
@@ -69,7 +71,7 @@ pub(super) fn run(lifecycle: &Arc<Lifecycle>, until: Until) -> BoxFuture<'_, Res
 }
 
 pub(super) fn until_idle(lifecycle: &Lifecycle) -> BoxFuture<'_, Result> {
-    Box::pin(lifecycle.until_idle())
+    Box::pin(lifecycle.until_idle(true))
 }
 
 pub(super) fn receive(

@@ -48,7 +48,7 @@ impl Lifecycle {
                 .is_some_and(Database::is_around)
     }
 
-    pub(super) async fn until_idle(&self) -> Result {
+    pub(super) async fn until_idle(&self, awaits_catch_up: bool) -> Result {
         if self.would_await_itself() {
             return Err(Error::lifecycle(
                 "`until_idle` was called inside a handler or transaction of the same bus, and would wait for itself: call it from the task that started the bus",
@@ -57,19 +57,22 @@ impl Lifecycle {
         tokio::select! {
             biased;
             () = self.stopped.notified() => self.running_dispatchers().map(drop),
-            result = self.run_rounds() => result,
+            result = self.run_rounds(awaits_catch_up) => result,
         }
     }
 
-    async fn run_rounds(&self) -> Result {
+    async fn run_rounds(&self, awaits_catch_up: bool) -> Result {
         let engine = &self.engine;
         let (mut previous, mut expiries) = (Vec::new(), HashMap::new());
         loop {
             let dispatchers = self.running_dispatchers()?;
             self.dispatchers.manual_runs.all_ended().await;
-            engine.subscribers.until_marked(false).await;
+            if awaits_catch_up {
+                engine.subscribers.until_marked(false).await;
+            }
             let published = self.publish_due().await;
-            let has_work = match self.has_work(&dispatchers, &previous, &mut expiries).await {
+            let has_work = self.has_work(&dispatchers, &previous, &mut expiries, awaits_catch_up);
+            let has_work = match has_work.await {
                 Err(error) if error.is_transient() => true,
                 result => result?,
             };
@@ -99,10 +102,13 @@ impl Lifecycle {
         dispatchers: &[Arc<Assignment>],
         reports: &[IdleReport],
         expiries: &mut HashMap<String, Timestamp>,
+        awaits_catch_up: bool,
     ) -> Result<bool> {
         let engine = &self.engine;
         let most = reports.iter().map(|report| report.remaining).max();
-        if most == Some(Remaining::Postponed) || worker::is_adding_past_events(engine).await? {
+        if most == Some(Remaining::Postponed)
+            || awaits_catch_up && worker::is_adding_past_events(engine).await?
+        {
             return Ok(true);
         }
         if most <= Some(Remaining::Nothing) {

@@ -30,6 +30,9 @@ pub(crate) async fn announce(
         };
         while let Some(blocker) = transactions.first() {
             let waited: Duration = clock.monotonic().saturating_sub(began);
+            if waited >= WARN_AFTER && named.as_ref() != Some(blocker) {
+                name_blocker(store, named.insert(blocker.clone())).await;
+            }
             if waited >= timeout {
                 return Err(Error::store_retryable(
                     format!(
@@ -37,9 +40,6 @@ pub(crate) async fn announce(
                     ),
                     "timed out waiting for a transaction",
                 ));
-            }
-            if waited >= WARN_AFTER && named.as_ref() != Some(blocker) {
-                name_blocker(store, named.insert(blocker.clone())).await;
             }
             clock.sleep((waited / 10).clamp(MIN_POLL, MAX_POLL)).await;
             let open: Vec<String> = store.open_transactions().await?;

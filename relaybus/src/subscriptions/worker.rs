@@ -155,12 +155,12 @@ async fn add_past_events(engine: &Engine, timeout: Option<Duration>) -> Result {
                 drop(engine.reload_subscriptions().await);
             }
         };
-        tokio::select! {
+        let caught_up: Result = tokio::select! {
             biased;
-            caught_up = Box::pin(catch_up(&engine.store, engine.clock.as_ref(), timeout)) => caught_up?,
-            () = reload => {}
-        }
-        engine.reload_subscriptions().await?;
+            caught_up = Box::pin(catch_up(&engine.store, engine.clock.as_ref(), timeout)) => caught_up,
+            never = reload => never,
+        };
+        caught_up.and(engine.reload_subscriptions().await)?;
     }
     let admin: Admin = admin(engine);
     for one in engine.subscribers.held().iter() {

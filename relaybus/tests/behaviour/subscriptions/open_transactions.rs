@@ -139,6 +139,43 @@ async fn a_drain_beside_another_process_s_transaction_runs_the_other_handlers() 
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_started_bus_drains_beside_its_own_open_transaction() {
+    let service = Service::new();
+    let (handler, handled) = recording("new", &[PLACED]);
+    let worker = service.builder().handler(handler).build().unwrap();
+    let mut open = worker.begin().await.unwrap();
+    let publish = worker.publish(open.store_transaction(), placed("o", 1));
+    publish.await.unwrap();
+    worker.start().await.unwrap();
+    tokio::select! {
+        attempts = worker.drain() => assert_eq!(attempts.unwrap(), 0),
+        () = pass(secs(10)) => panic!("the drain waits for its caller's transaction"),
+    }
+    open.commit().await.unwrap();
+    worker.drain().await.unwrap();
+    assert_eq!(handled.count(), 1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_drain_beside_a_long_transaction_runs_the_old_types_of_a_handler_that_gains_one() {
+    let service = Service::new();
+    service.subscribe("h", &[SHIPPED]).await;
+    let api = service.api();
+    let mut open = api.begin().await.unwrap();
+    let publish = api.publish(open.store_transaction(), placed("held", 1));
+    publish.await.unwrap();
+    let job = service
+        .builder()
+        .handler(recording("h", &[PLACED, SHIPPED]).0);
+    let job = job.build().unwrap();
+    let mut own = job.begin().await.unwrap();
+    let publish = job.publish(own.store_transaction(), shipped("free"));
+    publish.await.unwrap();
+    own.commit().await.unwrap();
+    assert_eq!(job.drain().await.unwrap(), 1);
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_loop_of_single_runs_does_not_wait_for_a_transaction_at_every_call() {
     let service = Service::new();
     service.subscribe("known", &[SHIPPED]).await;
