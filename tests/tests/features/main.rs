@@ -129,6 +129,7 @@ macro_rules! on {
             erasure::a_timeline_and_an_erasure_find_a_key_in_every_window
             erasure_work::an_erasure_leaves_unfinished_work_and_other_types_alone
             erasure_work::an_erasure_starts_no_queued_call_and_keeps_the_pauses_of_operators
+            erasure_work::work_that_becomes_due_while_an_erasure_waits_is_not_handled
             erasure_work::a_pause_releases_a_throttled_delivery_to_an_erasure_or_an_operator
             erasure_work::an_erasure_covers_what_a_late_call_publishes
             erasure_work::an_erasure_finds_timers_without_the_stores_option

@@ -11,6 +11,7 @@
 //! | Interleaving | Rule |
 //! | --- | --- |
 //! | A worker has not seen the pause yet, or a timer fires | Less is deleted than was counted, so another round follows. |
+//! | A timer or a delayed event becomes due while a call is awaited | The key is paused for every subscriber, so the count finds its deliveries. |
 //! | A call publishes or sets a timer after the cutoff | Erasing begins only when no covered call is left, so it meets them. |
 //! | A dead letter is announced | The announcement is caused by a covered event, and cannot commit after the letter is deleted. |
 //! | Another publisher adds events after the cutoff | They are not covered, and keep their deliveries. |

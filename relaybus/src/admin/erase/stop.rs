@@ -1,6 +1,6 @@
 //! Stops a key whose work an erasure will delete: pauses it, and waits until no worker has claimed any of that work.
 
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 use std::time::Duration;
 
 use super::{Run, WAIT};
@@ -9,7 +9,9 @@ use crate::admin::handle::Admin;
 use crate::clock::Timestamp;
 use crate::error::{Error, Result};
 use crate::event::OrderingKey;
+use crate::handler_id::HandlerId;
 use crate::store::operate::{Change, Delivery, Listing, Page, Pause, PauseTarget, Session};
+use crate::store::subscriptions::Subscription;
 use crate::store::{DEFAULT_PAGE, DeliveryId};
 
 /// How long the action waits for a worker that renews its lease, before it returns an error.
@@ -33,13 +35,15 @@ impl Run<'_> {
             let mut lines: Vec<Line> = admin.lines_of(&self.scope.key).await?;
             lines.retain(|line| self.scope.has_work_in(&line.page));
             let mut heads: Vec<Delivery> = lines.into_iter().map(|line| line.head).collect();
-            let mut changes: Vec<Change> = self.missing_pauses(&heads, since).await?;
+            let mut handlers =
+                BTreeSet::from_iter(heads.iter().map(|one| one.id.handler().clone()));
             if let Some(id) = outside {
                 heads.extend(admin.located(id).await?);
             }
             let now: Timestamp = admin.now().await?;
             let sessions: Vec<Session> = admin.sessions_at(now).await?;
             let mut waits_for: Option<(DeliveryId, Timestamp)> = None;
+            let mut ends: Vec<Change> = Vec::new();
             for head in heads {
                 let Some(session) = sessions
                     .iter()
@@ -51,7 +55,7 @@ impl Run<'_> {
                     .entry(session.owner.clone())
                     .or_insert(session.expires_at);
                 if now.since(session.expires_at.max(since)) >= GRACE {
-                    changes.push(Change::EndSession(session.owner.clone()));
+                    ends.push(Change::EndSession(session.owner.clone()));
                 } else if now.since(since) >= MAX_WAIT && session.expires_at > first.after(WAIT) {
                     let (id, number) = (&head.id, self.record.number);
                     return Err(Error::configuration(format!(
@@ -60,6 +64,14 @@ impl Run<'_> {
                 }
                 waits_for = Some((head.id, since));
             }
+            if waits_for.is_some() {
+                // A timer or a delayed event can become due during the wait, for a handler that has no line yet.
+                let mut all: Vec<Subscription> = admin.subscriptions().await?;
+                all.retain(|one| self.scope.has_type(&one.event_type));
+                handlers.extend(all.into_iter().map(|one| one.handler));
+            }
+            let mut changes: Vec<Change> = self.missing_pauses(&handlers, since).await?;
+            changes.extend(ends);
             if waits_for.is_some() || !changes.is_empty() {
                 self.save(changes, |_, erasure| {
                     erasure.waits_for.clone_from(&waits_for)
@@ -73,15 +85,19 @@ impl Run<'_> {
         }
     }
 
-    async fn missing_pauses(&self, heads: &[Delivery], since: Timestamp) -> Result<Vec<Change>> {
+    async fn missing_pauses(
+        &self,
+        handlers: &BTreeSet<HandlerId>,
+        since: Timestamp,
+    ) -> Result<Vec<Change>> {
         let pauses: Vec<Pause> = self.admin.pauses().await?;
-        let pause = |head: &Delivery| Pause {
-            target: PauseTarget::new(head.id.handler(), Some(&self.scope.key)),
+        let pause = |handler: &HandlerId| Pause {
+            target: PauseTarget::new(handler, Some(&self.scope.key)),
             since,
             actor: Pause::ERASURE.to_owned(),
             reason: format!("action {}", self.record.number),
         };
-        let missing = heads
+        let missing = handlers
             .iter()
             .map(pause)
             .filter(|new| pauses.iter().all(|old| old.target != new.target));

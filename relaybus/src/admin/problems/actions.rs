@@ -29,7 +29,9 @@ impl Admin {
             let backfill = unfinished
                 .iter()
                 .find(|action| backfilled(action) == Some(&view.queue.handler));
-            problems.extend(view.pauses.iter().map(|pause| match backfill {
+            // An erasure ends its own pauses. Resuming one would run the work that it is to delete.
+            let pauses = (view.pauses.iter()).filter(|pause| !pause.is_of_erasure());
+            problems.extend(pauses.map(|pause| match backfill {
                 Some(action) if pause.target.key.is_none() => {
                     backfilling(&view.queue.handler, action)
                 }

@@ -214,6 +214,52 @@ pub(crate) async fn an_erasure_starts_no_queued_call_and_keeps_the_pauses_of_ope
     bus.stop().await.unwrap();
 }
 
+pub(crate) async fn work_that_becomes_due_while_an_erasure_waits_is_not_handled(
+    database: &TestDatabase,
+) {
+    let (counts, gate) = (Counts::default(), Arc::new(Semaphore::new(0)));
+    let (shared, reminded) = ((counts.clone(), gate.clone()), counts.clone());
+    let hooks = Handler::new("hooks", move |_: Envelope<HookDue>, _| {
+        let (counts, gate) = shared.clone();
+        counts.add("handled");
+        async move { drop(gate.acquire().await) }
+    });
+    let reminders = Handler::new("reminders", move |event: Envelope<Reminder>, _| {
+        let is_erased: bool = event.payload.customer == "gone";
+        reminded.add(if is_erased { "leaked" } else { "reminded" });
+        async {}
+    });
+    let bus = RelayBus::builder(Intercepted::new(store(database).await, counts.clone()));
+    let bus = bus.dispatcher(quick()).handler(hooks).handler(reminders);
+    let bus: RelayBus = bus.build().unwrap().any();
+    start(&bus).await.unwrap();
+    bus.until_idle().await.unwrap();
+    publish_many(&bus, "gone", 1).await;
+    let remind = |customer: &str| bus.publish_detached(reminder(customer, "gone-secret"));
+    remind("gone").delay("1h").timer("gone").await.unwrap();
+    until("the call runs", async || counts.of("handled") == 1).await;
+    let timers = async {
+        until("the worker knows of the pause", async || {
+            counts.of("paused") >= 2
+        })
+        .await;
+        remind("gone").timer("gone").await.unwrap();
+        remind("other").timer("other").await.unwrap();
+        until("the later timer is handled", async || {
+            counts.of("reminded") == 1
+        })
+        .await;
+        gate.close();
+    };
+    let (record, ()) = tokio::join!(act(&bus, discarding("gone")), timers);
+    assert_eq!(
+        record.outcome,
+        "2 events erased, 1 delivery deleted and 0 timers cancelled"
+    );
+    assert_eq!((counts.of("leaked"), pausers(&bus).await), (0, Vec::new()));
+    bus.stop().await.unwrap();
+}
+
 pub(crate) async fn a_pause_releases_a_throttled_delivery_to_an_erasure_or_an_operator(
     database: &TestDatabase,
 ) {
@@ -470,6 +516,8 @@ pub(crate) async fn an_interrupted_erasure_is_shown_until_it_is_abandoned_or_rep
             (record.count, pausers(&bus).await),
             (100, vec!["hooks by an erasure".to_owned()])
         );
+        let needs: String = format!("{:?}", bus.admin().needs().await.unwrap());
+        assert!(!needs.contains("Resume"), "{needs}");
         if is_abandoned {
             assert_eq!(
                 bus.admin()
