@@ -331,7 +331,6 @@ impl Progress {
         if let (
             Action::Requeue { .. }
             | Action::Discard { .. }
-            | Action::RunRetries { .. }
             | Action::GiveUpRetries { .. },
             None,
         ) = (&self.action, &self.stopped)
