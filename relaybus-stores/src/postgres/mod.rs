@@ -298,7 +298,6 @@ use crate::optional_steps::Goal;
 use crate::precompile::{outlined, precompile};
 use append::Publisher;
 use background::AbortOnDrop;
-use connection::Connections;
 use db::Db;
 use dispatch::Sessions;
 use dispatch::settle::complete::complete_and_commit;
