@@ -120,6 +120,24 @@ async fn a_requeue_of_the_first_ten_dead_letters_runs_once_even_if_resubmitted()
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_retry_that_is_due_before_its_spread_time_does_not_count_as_changed() {
+    let shop = Shop::new();
+    shop.publish_many("h#r", 3, "fails no").await;
+    let retry = relaybus::RetryPolicy {
+        initial_delay: secs(60),
+        max_delay: secs(60),
+        ..relaybus::RetryPolicy::default()
+    };
+    let bus = shop.bus().retry(retry).handler(shop.handler("h"));
+    bus.build().unwrap().drain().await.unwrap();
+    let retries = relaybus::admin::Retries::of(id("h#r").handler().clone());
+    let action = Action::run_retries(retries).spread(secs(86_400));
+    let outcome: String = shop.confirm(&shop.plan(action).await).await.outcome;
+    says(&outcome, "1 retry brought forward");
+    assert!(!outcome.contains("changed"), "{outcome}");
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_throttled_requeue_keeps_its_rate_and_key_order() {
     let shop = Shop::new();
     shop.publish_many("h#k:", 600, "dies no").await;
