@@ -519,6 +519,36 @@ async fn a_shutdown_that_cancels_a_call_commits_the_earlier_ones() {
 }
 
 #[tokio::test]
+async fn a_handler_that_does_not_share_gets_no_more_turns() {
+    let single_attempt = |handler: Handler| {
+        let mut retry = relaybus::retry::RetryOverrides::default();
+        retry.attempts = Some(relaybus::retry::Attempts::Limited(1));
+        handler.retry(retry)
+    };
+    let opt_outs: [fn(Handler) -> Handler; 2] = [|one| one.batch(1), single_attempt];
+    for opt_out in opt_outs {
+        let mut rig: Rig = Rig::new(10_000, |same| same).await;
+        let probe: Arc<Probe> = rig.probe.clone();
+        let other = Handler::transactional("other", move |_: Envelope<Job>, _, _| {
+            probe.calls.lock().unwrap().push((0, "other".to_owned()));
+            Box::pin(async { Ok(()) })
+        });
+        let bus = builder::<Job>(&rig.probe, |same| same).handler(opt_out(other));
+        rig.bus = bus.build().unwrap();
+        rig.publish(["a", "b", "c", "d"].map(|name| job(name, "slow")).into())
+            .await;
+        let gate = rig.probe.gate.lock().await;
+        let (handled, ()) = tokio::join!(rig.bus.drain(), async {
+            rig.until_claimed(8).await;
+            drop(gate);
+        });
+        let calls: String = rig.probe.calls();
+        assert_eq!(handled.unwrap(), 8);
+        assert!(!calls.contains("other other other"), "{calls}");
+    }
+}
+
+#[tokio::test]
 async fn a_pause_stops_a_waiting_event() {
     let rig: Rig = Rig::warm().await;
     let gate = rig.probe.gate.lock().await;

@@ -329,9 +329,7 @@ impl Progress {
             );
         }
         if let (
-            Action::Requeue { .. }
-            | Action::Discard { .. }
-            | Action::GiveUpRetries { .. },
+            Action::Requeue { .. } | Action::Discard { .. } | Action::GiveUpRetries { .. },
             None,
         ) = (&self.action, &self.stopped)
             && let missing @ 1.. = self.planned.saturating_sub(record.count)

@@ -1,7 +1,7 @@
 //! The work that waits for a slot. Normally a slot is free for it, but runs that were claimed ahead wait.
 //!
-//! A handler that shares commits uses one slot. It has *seats* instead of its other slots: as in a slot, a run in a seat takes turns
-//! with the others, and is not released for waiting too long.
+//! Where handlers share commits, a transactional one without a rate uses one slot. It has *seats* instead of its other slots: as in a
+//! slot, a run in a seat takes turns with the others, and is not released for waiting too long.
 
 use std::collections::VecDeque;
 use std::pin::pin;
