@@ -101,9 +101,9 @@
 //!   attempt's start before its call, and of its end after the commit.
 //! - No call follows one that changes the schema or one of the settings above, leaves a temporary table or defers foreign keys.
 //! - Deferred foreign keys are checked once for all calls, so a later call can make up for an earlier call's violation.
-//! - Before a second call, the store checks that the process has no other connection to the file, and trusts that for a second. A call
-//!   that uses `reader`, or waits for a newer sqlx connection, is undone and repeated alone if it followed others. In all these cases, the
-//!   handler shares no commits until the bus restarts.
+//! - After each call, the store checks whether the call has used `reader`, or the process has a connection of its own that has read the
+//!   file. If so, a call that followed others is undone and repeated alone, and the handler shares no commits until the bus restarts.
+//!   That check needs an inotify instance. It can miss a connection that a call opens and closes again, and `reader` in a spawned task.
 //! - A timeout or a shutdown during a long write statement ends the transaction, so the earlier calls are repeated.
 //! - A repeated call belongs to the same attempt, so `redelivered` stays `false`.
 //! - Deferred foreign keys are checked once, for all calls together. A call can therefore hide an earlier call's violation, if it turns

@@ -3,7 +3,7 @@
 use std::marker::PhantomData;
 use std::process::Command;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering::SeqCst};
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 
 use futures_util::future::join_all;
@@ -19,7 +19,7 @@ use relaybus::{
 use relaybus_servers::{ChildProcess, wait};
 use relaybus_stores::SqliteStore;
 use relaybus_stores::sqlite::Durability;
-use sqlx::{AssertSqlSafe, Connection, Executor, SqliteConnection};
+use sqlx::{AssertSqlSafe, Connection, Executor, SqliteConnection, SqlitePool};
 use tempfile::TempDir;
 
 use crate::early_ends::{CANCELLED, WAYS, end};
@@ -92,6 +92,7 @@ fn many_keys(prefix: &str, count: usize) -> Vec<Job> {
 /// Records the calls. Its monotonic time is slow, so that a busy machine does not close a transaction.
 struct Probe {
     store: SqliteStore,
+    pool: OnceLock<SqlitePool>,
     slowdown: u32,
     skipped_millis: AtomicU64,
     /// No transaction begins while this is locked.
@@ -159,8 +160,19 @@ impl Probe {
             }
             "copy through a pool" => {
                 let url: String = format!("sqlite:{}", self.store.path().display());
-                let pool = sqlx::SqlitePool::connect(&url).await?;
+                let pool = SqlitePool::connect(&url).await?;
                 let seen: i64 = sqlx::query_scalar(SLOW_COUNT).fetch_one(&pool).await?;
+                let copy = sqlx::query("INSERT INTO effects VALUES (?)").bind(seen.to_string());
+                copy.execute(tx).await?;
+            }
+            "copy in a spawned task" => {
+                let url: String = format!("sqlite:{}", self.store.path().display());
+                let pool: &SqlitePool = self
+                    .pool
+                    .get_or_init(|| SqlitePool::connect_lazy(&url).unwrap());
+                let pool: SqlitePool = pool.clone();
+                let count = sqlx::query_scalar("SELECT count(*) FROM effects");
+                let seen: i64 = tokio::spawn(async move { count.fetch_one(&pool).await }).await??;
                 let copy = sqlx::query("INSERT INTO effects VALUES (?)").bind(seen.to_string());
                 copy.execute(tx).await?;
             }
@@ -220,6 +232,7 @@ async fn probe(path: &std::path::Path, slowdown: u32) -> Arc<Probe> {
     let store = SqliteStore::builder(path).durability(Durability::Normal);
     Arc::new(Probe {
         store: store.scheduling(true).build().await.unwrap(),
+        pool: OnceLock::new(),
         slowdown,
         skipped_millis: AtomicU64::new(0),
         gate: tokio::sync::Mutex::default(),
@@ -430,16 +443,19 @@ async fn no_call_follows_one_that_has_changed_the_connection() {
 
 #[tokio::test]
 async fn a_call_that_reads_through_the_applications_pool_sees_the_earlier_calls() {
-    let rig: Rig = Rig::third("copy through a pool", |same| same).await;
-    assert_eq!(rig.probe.calls(), "a b c | c | d");
-    assert_eq!(rig.probe.effects().await, "2 a b c d");
+    for does in ["copy through a pool", "copy in a spawned task"] {
+        let rig: Rig = Rig::third(does, |same| same).await;
+        assert_eq!(rig.probe.calls(), "a b c | c | d", "{does}");
+        assert_eq!(rig.probe.effects().await, "2 a b c d", "{does}");
+    }
 }
 
 #[tokio::test]
 async fn no_commit_is_shared_while_the_process_has_a_connection_of_its_own() {
     let rig: Rig = Rig::new(10_000, |same| same).await;
     let url: String = format!("sqlite:{}", rig.probe.store.path().display());
-    let _pool = sqlx::SqlitePool::connect(&url).await.unwrap();
+    let mut own: SqliteConnection = SqliteConnection::connect(&url).await.unwrap();
+    own.execute("SELECT * FROM effects").await.unwrap();
     rig.publish(jobs("a b c")).await;
     rig.bus.drain().await.unwrap();
     assert_eq!(rig.probe.calls(), "a | b | c");

@@ -1,7 +1,7 @@
 //! Notices that a call waits for one of the application's own SQLite connections, which does not see a shared commit's writes.
 //!
 //! sqlx runs each connection on a thread, which wakes the caller. The store gives its own connections' threads another name.
-//! The store shares no commit beside a connection that it has found, so this only has to notice one that has just been opened.
+//! The store shares no commit beside a connection that it has found, so this only has to notice one that the call closes again.
 //! It misses a spawned task, another driver, and a call whose every response is ready before it is awaited.
 
 use std::future::poll_fn;

@@ -6,8 +6,7 @@
 //! | What happens | Result |
 //! | --- | --- |
 //! | A call fails, panics, times out or postpones | Its writes are undone, and the earlier calls commit at once |
-//! | The store finds another connection in the process | No second call begins. The handler stops sharing. |
-//! | A call reads outside the transaction | It is repeated alone, because it missed the earlier calls' writes. The handler stops sharing. |
+//! | A call reads outside the transaction, or the store finds another connection | It is repeated alone, because it missed the earlier calls' writes. The handler stops sharing. |
 //! | A call fails, and the transaction has ended | That failure stands, and each earlier call is repeated alone |
 //! | A call succeeds, but the store cannot keep its writes | It is repeated alone. So are the earlier calls, if the transaction has ended. |
 //! | The commit fails | Every call is repeated alone, even one that failed, because it has seen writes that were undone |

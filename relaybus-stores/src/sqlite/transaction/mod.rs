@@ -320,9 +320,7 @@ impl StoreTransaction for SqliteTransaction {
         Box::pin(async {
             let pool: &TransactionPool = &self.transactions;
             let neighbours = self.db.connections.neighbours();
-            if pool.has_read_outside.load(Relaxed)
-                || !self.has_savepoint && neighbours.has_others_in_process().await
-            {
+            if pool.has_read_outside.load(Relaxed) || neighbours.has_others_in_process().await {
                 return Err(Error::configuration("the call must run alone"));
             }
             let statement = match self.has_savepoint {
