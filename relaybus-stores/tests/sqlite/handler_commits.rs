@@ -505,9 +505,7 @@ async fn a_rate_limit_stops_the_rest_of_each_run() {
     let mut all: Vec<Job> = jobs("a1 a2 b1 b2 c1 c2");
     all.push(job("d1", "limit"));
     let rig: Rig = Rig::drained(all, |same| same).await;
-    // The slot may take one more event before the dispatcher has recorded the limit.
-    let calls: String = rig.probe.calls();
-    assert_eq!(calls.trim_end_matches(" | a2"), "a1 b1 c1 d1");
+    assert_eq!(rig.probe.calls(), "a1 b1 c1 d1");
 }
 
 #[tokio::test]

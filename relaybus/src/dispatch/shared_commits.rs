@@ -48,7 +48,7 @@ pub(super) async fn run(runner: &Runner<'_>, board: &Board, first: Work) -> Opti
     let slots: usize = spec.slots(engine.options.dispatcher.concurrency);
     let took: Duration = engine.clock.monotonic().saturating_sub(began);
     let took: Duration = took.mul_f64(used * slots as f64 / called.len() as f64);
-    let mut may_repeat: bool = true;
+    let (mut may_repeat, mut unfinished): (bool, Vec<Work>) = (true, Vec::new());
     for (mut work, attempt) in zip(called, attempts) {
         let mut rest = std::mem::take(&mut work.members).into_iter();
         let so_far: Duration = work.took.unwrap_or_default() + took;
@@ -58,7 +58,14 @@ pub(super) async fn run(runner: &Runner<'_>, board: &Board, first: Work) -> Opti
         }
         if rest.len() > 0 {
             (work.members, work.took) = (rest.collect(), Some(so_far));
-            board.queue.put_back(work);
+            unfinished.push(work);
+        }
+    }
+    for work in unfinished {
+        // The dispatcher may not have recorded a rate limit yet.
+        match may_repeat {
+            true => board.queue.put_back(work),
+            false => board.report_unstarted(work),
         }
     }
     next
