@@ -21,6 +21,8 @@ pub(crate) async fn kill_a_worker<C: Client>(lab: Lab<C>, client: &str) {
         key: format!("k{}", number % 4),
         task: task(number, act),
     };
+    // Subscribe first, because a catch-up would wait for the worker's open transaction.
+    lab.bus.drain().await.unwrap();
     lab.bus
         .publish_detached(patient(0, Act::Hang))
         .await
