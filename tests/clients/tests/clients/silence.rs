@@ -28,6 +28,8 @@ async fn a_worker_recovers_when_a_connection_stops_responding_during_a_transacti
 async fn resumes<C: Client>() {
     let lab = Lab::<C>::open_on(server_url(), Route::Direct, Pool::Supplied).await;
     lab.bus.start().await.unwrap();
+    // During the catch-up, a publish can open a transaction, which would meet the first marker.
+    lab.bus.until_idle().await.unwrap();
     let markers = [
         "SET LOCAL relaybus.transaction",
         "INTO effects",
