@@ -100,12 +100,11 @@
 //! - A call's writes commit only after the later calls of its transaction, so a slow call delays them. Observers learn of each
 //!   attempt's start before its call, and of its end after the commit.
 //! - No call follows one that changes the schema or one of the settings above, leaves a temporary table or defers foreign keys.
-//! - Deferred foreign keys are checked once for all calls, so a later call can make up for an earlier call's violation.
 //! - After each call, the store checks whether the call has used `reader`, or the process has a connection of its own that has read the
 //!   file. If so, a call that followed others is undone and repeated alone, and the handler shares no commits until the bus restarts.
 //!   That check needs an inotify instance. It can miss a connection that a call opens and closes again, and `reader` in a spawned task.
 //! - A timeout or a shutdown during a long write statement ends the transaction, so the earlier calls are repeated.
-//! - A repeated call belongs to the same attempt, so `redelivered` stays `false`.
+//! - A repeated call belongs to the same attempt, and its `redelivered` is `true`.
 //! - Deferred foreign keys are checked once, for all calls together. A call can therefore hide an earlier call's violation, if it turns
 //!   `defer_foreign_keys` off or deletes a row that already violated its key.
 //! - The handler is reported as running one call at a time.
