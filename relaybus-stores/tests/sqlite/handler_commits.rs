@@ -244,6 +244,12 @@ async fn probe(path: &std::path::Path, slowdown: u32) -> Arc<Probe> {
     })
 }
 
+fn single_attempt(handler: Handler) -> Handler {
+    let mut retry = relaybus::retry::RetryOverrides::NONE;
+    retry.attempts = Some(relaybus::retry::Attempts::Limited(1));
+    handler.retry(retry)
+}
+
 fn builder<E: Event + Into<Job>>(
     probe: &Arc<Probe>,
     options: fn(Handler) -> Handler,
@@ -347,11 +353,7 @@ async fn only_different_keys_share_a_commit() {
 #[tokio::test]
 async fn one_attempt_a_rate_and_a_batch_of_one_keep_a_commit_per_event() {
     let options: [fn(Handler) -> Handler; 4] = [
-        |handler| {
-            let mut retry = relaybus::retry::RetryOverrides::NONE;
-            retry.attempts = Some(relaybus::retry::Attempts::Limited(1));
-            handler.retry(retry)
-        },
+        single_attempt,
         |handler| handler.global_rate(1_000, Duration::from_secs(1)),
         |handler| handler.key_rate(1_000, Duration::from_secs(1)),
         |handler| handler.batch(1),
@@ -534,11 +536,6 @@ async fn a_shutdown_that_cancels_a_call_commits_the_earlier_ones() {
 
 #[tokio::test]
 async fn a_handler_that_does_not_share_gets_no_more_turns() {
-    let single_attempt = |handler: Handler| {
-        let mut retry = relaybus::retry::RetryOverrides::default();
-        retry.attempts = Some(relaybus::retry::Attempts::Limited(1));
-        handler.retry(retry)
-    };
     let opt_outs: [fn(Handler) -> Handler; 2] = [|one| one.batch(1), single_attempt];
     for opt_out in opt_outs {
         let mut rig: Rig = Rig::new(10_000, |same| same).await;
