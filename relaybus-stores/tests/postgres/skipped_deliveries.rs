@@ -244,3 +244,27 @@ async fn a_session_at_its_claim_limit_claims_again_without_waiting_for_a_poll() 
     bus.stop().await.unwrap();
     store.parts().backend.close().await.unwrap();
 }
+
+/// A key's run can end in the last cycle of a sweep, which has already passed the key's next delivery.
+#[tokio::test]
+async fn the_store_reports_more_work_until_every_key_is_finished_whenever_a_sweep_begins() {
+    let schema = Schema::new();
+    let store = store(&schema).await;
+    let mut worker = Worker::new(&store, &["h"], at(0)).await;
+    worker.sweep(&[], 1, at(0)).await.unwrap();
+    let (mut rng, mut millis) = (fastrand::Rng::with_seed(0), 0);
+    for burst in 0..200 {
+        let (from, unkeyed, keyed) = (burst * 10, rng.u64(1..3), rng.u64(2..5));
+        publish(&store, from, unkeyed, None, &["h"], at(millis)).await;
+        publish(&store, from + 5, keyed, Some("k"), &["h"], at(millis)).await;
+        let (mut done, mut claimed, mut more) = (Vec::new(), 0, true);
+        while more || !done.is_empty() {
+            millis += rng.i64(0..500);
+            let turn = worker.turn(&done, 1, 1, at(millis)).await.unwrap();
+            (done, more) = (completions(&turn.runs), turn.more);
+            claimed += done.len() as u64;
+        }
+        assert_eq!(claimed, unkeyed + keyed, "burst {burst}");
+    }
+    store.parts().backend.close().await.unwrap();
+}

@@ -155,7 +155,9 @@ impl Sessions {
             _ => self.send_without_claim(session, request, ended).await?,
         };
         let more = session.scanner.record(&plan, &result.result);
-        Ok((result, more))
+        // The dispatcher relies on this cycle to continue the keys whose run it ends.
+        let mut ending = (ended.keys.iter()).filter_map(|key| session.index_of_number(key.0));
+        Ok((result, more || ending.any(|one| plan.has_swept_past(one))))
     }
 
     /// The part of a dispatch cycle that concerns other sessions: rebalances the lanes, suspends sessions that have

@@ -165,6 +165,13 @@ impl ScanPlan {
         self.handlers.is_empty()
     }
 
+    /// Whether this cycle is part of a sweep, and leaves out some of the handler's keyed deliveries.
+    pub(crate) fn has_swept_past(&self, handler: usize) -> bool {
+        let scan = self.handlers.iter().find(|scan| scan.handler == handler);
+        let from = scan.and_then(|scan| Some(scan.keyed?.from));
+        self.pass == Pass::Sweep && from != Some(Cursor::START)
+    }
+
     /// The most keyed rows that the cycle scans, across all handlers.
     pub(crate) fn keyed_limit(&self) -> usize {
         let ranges = self.handlers.iter().filter_map(|scan| scan.keyed);
