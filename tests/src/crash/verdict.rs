@@ -507,6 +507,20 @@ impl<'a> Judge<'a> {
             })
     }
 
+    /// Whether the process of journal line `number` was frozen less than a lease earlier, so that a call at that line may
+    /// belong to a session that has been taken over.
+    fn follows_a_freeze(&self, number: usize) -> bool {
+        let journal = &self.evidence.journal;
+        let Line {
+            process, micros, ..
+        } = journal[number];
+        let is_recent = |line: &&Line| {
+            Duration::from_micros(micros.saturating_sub(line.micros)) < self.evidence.lease
+        };
+        let mut recent = journal[..number].iter().rev().take_while(is_recent);
+        recent.any(|line| line.process == process && line.what == What::Continue)
+    }
+
     fn has_low_limit(&self, handler: &str) -> bool {
         handler == LIMITED || batched(self.evidence.features).contains(&handler)
     }
@@ -706,7 +720,8 @@ impl<'a> Judge<'a> {
             || self.harm.lost(process);
         // `ledger` is transactional, so a takeover does not count a delivery's first claim as an attempt: the handler
         // may not have started. A failed call also goes uncounted if a fault kept the worker from storing the failure.
-        let spared = (handler == "ledger" && last.claims == 0 && (!failed || deed.is_some()))
+        let is_unstored = deed.is_some() || self.follows_a_freeze(last_number);
+        let spared = (handler == "ledger" && last.claims == 0 && (!failed || is_unstored))
             || self.isolation_timed_out(last_number, last);
         if (charged == 0 && !free && !spared) || i64::from(charged) > claims {
             self.fault_of(

@@ -347,6 +347,30 @@ fn a_handler_that_runs_twice_under_one_claim_is_accepted_only_after_a_deadlock()
 }
 
 #[test]
+fn a_failed_transactional_call_goes_uncounted_only_right_after_a_freeze() {
+    for (lease_millis, is_reported) in [(2_000, false), (100, true)] {
+        let mut evidence = well();
+        evidence.lease = std::time::Duration::from_millis(lease_millis);
+        let at = start_at(&evidence, "ledger", 2);
+        again(&mut evidence, at, 2, 1, 1);
+        let first = evidence.journal[at].clone();
+        let line = |what| Line { what, ..first };
+        let failure = line(What::Failed {
+            handler: "ledger".to_owned(),
+            event: first.event().unwrap().to_owned(),
+            code: "Error".to_owned(),
+        });
+        evidence.journal[at].micros += 500_000;
+        evidence.journal.insert(at + 1, failure);
+        let freeze = [What::Stop, What::Continue].map(line);
+        evidence.journal.splice(at..at, freeze);
+        let faults = judge(&evidence).0.concat();
+        assert_eq!(faults.contains("0 attempts charged"), is_reported);
+        assert_eq!(faults.is_empty(), !is_reported, "{faults}");
+    }
+}
+
+#[test]
 fn slow_takeovers_are_detected() {
     for wanted in ["longer than", "taken over only after"] {
         expect(wanted, |e| {
