@@ -7,10 +7,12 @@ use std::time::Duration;
 
 use rdkafka::ClientConfig;
 use relaybus::{Error, Result};
+use tokio::sync::Notify;
 
 use super::close::Life;
 use super::error::{check_topic, closed};
 use super::health::{Health, Reach};
+use super::lost_cluster::{CHECK_INTERVAL, stop_if_lost};
 use super::options::KafkaOptions;
 use super::producer::Producer;
 use super::topic::Topic;
@@ -102,6 +104,23 @@ impl Connection {
     }
 
     async fn watch(&self) {
+        let doubted = Notify::new();
+        tokio::join!(self.watch_cluster(&doubted), self.watch_producers(&doubted));
+    }
+
+    /// Looks for lost producers after each sign of trouble. That is slow during an outage, so the probes do not wait for it.
+    async fn watch_producers(&self, doubted: &Notify) {
+        loop {
+            doubted.notified().await;
+            sleep(CHECK_INTERVAL).await;
+            let producers = Vec::from_iter(lock(&self.producers).values().cloned());
+            for producer in producers {
+                stop_if_lost(producer, self.config_for(Way::Alone)).await;
+            }
+        }
+    }
+
+    async fn watch_cluster(&self, doubted: &Notify) {
         loop {
             retire_stopped(&mut lock(&self.producers));
             if self.probe().await.is_some() {
@@ -121,6 +140,7 @@ impl Connection {
                     self.probe().await;
                 }
             }
+            doubted.notify_one();
         }
     }
 

@@ -396,6 +396,7 @@ impl Subscription {
                 Some(outcome) => outcome,
                 None => {
                     stall.get_or_insert_with(|| Stall::new(&self.status));
+                    self.connection.health.doubt.notify_one();
                     tracing::warn!(
                         transport = options.name,
                         "receiving from Kafka is stalled: still waiting to store a batch or to dead-letter a record"

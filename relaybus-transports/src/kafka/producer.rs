@@ -1,9 +1,10 @@
 //! Wraps a librdkafka producer, which belongs to the transport or to the application.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
 use std::time::Duration;
 
-use rdkafka::error::{KafkaError, RDKafkaErrorCode as Code};
+use rdkafka::error::{KafkaError, KafkaResult, RDKafkaErrorCode as Code};
 use rdkafka::metadata::Metadata;
 use rdkafka::producer::{DeliveryFuture, FutureProducer, Producer as _, PurgeConfig};
 use rdkafka::{ClientConfig, ClientContext};
@@ -23,6 +24,8 @@ pub(super) const ANSWER_TIME: Duration = Duration::from_secs(3);
 pub(super) struct Producer {
     client: Client<Box<dyn Calls>>,
     line: Mutex<()>,
+    /// See `lost_cluster.rs`.
+    is_lost: AtomicBool,
 }
 
 impl Producer {
@@ -46,12 +49,18 @@ impl Producer {
         Self {
             client: Client::new(Box::new(client), life),
             line: Mutex::default(),
+            is_lost: AtomicBool::new(false),
         }
     }
 
     /// Queues a record if there is room.
     pub(super) fn offer(&self, record: Record<'_>) -> Result<DeliveryFuture, Code> {
-        self.client.offer(record)
+        let queued = self.client.offer(record);
+        // Check afterwards, because a record that is queued after the purge would never get a delivery report.
+        match self.is_lost.load(SeqCst) {
+            true => Err(Code::PurgeQueue),
+            false => queued,
+        }
     }
 
     /// Waits for space and queues a record. Only the first waiting send polls the queue.
@@ -71,11 +80,23 @@ impl Producer {
 
     /// Returns the producer's fatal error, if it has one.
     pub(super) fn stopped(&self) -> Option<Code> {
-        self.client.stopped()
+        let lost = self.is_lost.load(SeqCst).then_some(Code::AllBrokersDown);
+        lost.or_else(|| self.client.stopped())
+    }
+
+    /// Stops a producer that has lost its brokers, and fails its records. It blocks.
+    pub(super) fn stop(&self) {
+        self.is_lost.store(true, SeqCst);
+        self.client.drain();
+    }
+
+    /// It blocks.
+    pub(super) fn fetch_metadata(&self) -> KafkaResult<Metadata> {
+        self.client.metadata()
     }
 
     pub(super) async fn metadata(self: Arc<Self>) -> Option<Metadata> {
-        on_a_thread(move || self.client.metadata()).await.ok()?
+        on_a_thread(move || self.fetch_metadata()).await.ok()?.ok()
     }
 
     /// Ensures that every record of a stopped producer gets a delivery report.
@@ -103,7 +124,7 @@ fn code_of(error: &KafkaError) -> Code {
 trait Calls: Send + Sync {
     fn offer(&self, record: Record<'_>) -> Result<DeliveryFuture, Code>;
     fn stopped(&self) -> Option<Code>;
-    fn metadata(&self) -> Option<Metadata>;
+    fn metadata(&self) -> KafkaResult<Metadata>;
     fn drain(&self);
 }
 
@@ -117,9 +138,9 @@ impl<C: ClientContext + 'static> Calls for FutureProducer<C> {
         self.client().fatal_error().map(|(code, _)| code)
     }
 
-    fn metadata(&self) -> Option<Metadata> {
+    fn metadata(&self) -> KafkaResult<Metadata> {
         // Request all topics, because some clusters create a missing topic when a request names it.
-        self.client().fetch_metadata(None, ANSWER_TIME).ok()
+        self.client().fetch_metadata(None, ANSWER_TIME)
     }
 
     fn drain(&self) {

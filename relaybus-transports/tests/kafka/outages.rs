@@ -142,20 +142,20 @@ async fn an_unresponsive_broker_causes_no_loss_and_does_not_block_shutdown() {
     let mut kafka = Kafka::start().unwrap();
     only_a_sender_can_start_during_an_outage(&kafka).await;
     retries_queue_no_duplicates(&mut kafka).await;
-    the_consumer_recovers_from_an_empty_broker_list(&mut kafka).await;
+    the_clients_recover_from_an_empty_broker_list(&mut kafka).await;
     a_frozen_broker_does_not_block_closing(&mut kafka).await;
 }
 
 /// Kafka lists no brokers until a restarted broker's heartbeat is accepted, which this test delays. The setting
 /// `metadata.recovery.strategy=none` reproduces librdkafka's occasional failure to recover from that.
-async fn the_consumer_recovers_from_an_empty_broker_list(kafka: &mut Kafka) {
+async fn the_clients_recover_from_an_empty_broker_list(kafka: &mut Kafka) {
     let cluster = Cluster(kafka.brokers());
     let topic = cluster.topic(2, &[]).await;
     let options = cluster
         .member("fenced")
         .publish_timeout(SHORT)
         .set("topic.metadata.refresh.interval.ms", "100")
-        .consumer_set("metadata.recovery.strategy", "none")
+        .set("metadata.recovery.strategy", "none")
         .consumer_set("session.timeout.ms", "3000");
     let (both, heard) = listening(options, &topic).await;
     let load = Load::start(&both, &topic);

@@ -246,8 +246,13 @@ impl<B: Broker> Run<B> {
     }
 
     pub(super) async fn failure(&self, what: &str) -> Result<String> {
-        for (service, member) in &self.members {
+        let kept = tempfile::Builder::new()
+            .prefix("relaybus-exchange-logs-")
+            .tempdir()?
+            .keep();
+        for (number, (service, member)) in self.members.iter().enumerate() {
             let output = member.output();
+            std::fs::write(kept.join(format!("{number}-{service}")), &output)?;
             let lines = Vec::from_iter(output.lines().filter(|line| *line != REPEATED));
             println!(
                 "--- {service}\n{}",
@@ -264,7 +269,8 @@ impl<B: Broker> Run<B> {
                 bus.list_deliveries(&waiting).await?.deliveries
             );
         }
-        Ok(format!("{what}: {}", self.faults().await?.join("; ")))
+        let (kept, faults) = (kept.display(), self.faults().await?.join("; "));
+        Ok(format!("{what} (logs kept in `{kept}`): {faults}"))
     }
 }
 
