@@ -1,5 +1,6 @@
 //! The connection to NATS, and requests on it. Once it has connected, the client reconnects by itself.
 
+use std::collections::HashMap;
 use std::future::ready;
 use std::sync::{Arc, Mutex, Once};
 use std::time::Duration;
@@ -12,13 +13,13 @@ use async_nats::{
 use relaybus::__private::Escaped;
 use relaybus::{Error, Result};
 use tokio::sync::{Notify, broadcast};
+use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use super::credentials::Credentials;
 use super::error::{closed, unavailable, unencodable};
 use super::options::NatsOptions;
 use super::servers::Servers;
-use super::stream_checks::NextChecks;
 use super::tls;
 use crate::shared::background::{lock, sleep, spawn, within};
 use crate::shared::backoff::Backoff;
@@ -39,7 +40,9 @@ pub(super) struct Connection {
     /// Cancelled when the transport begins to close. Readers then finish their batches.
     pub(super) closing: CancellationToken,
     pub(super) disconnected: Notify,
-    pub(super) next_checks: Mutex<NextChecks>,
+    /// When to check the stream of each subject again. It is `None` if the user may not, because each attempt would add an
+    /// error to the server's log.
+    pub(super) next_checks: Mutex<HashMap<String, Option<Instant>>>,
     servers: Servers,
     credentials: Credentials,
     client: Mutex<Option<Client>>,

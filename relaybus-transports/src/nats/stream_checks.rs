@@ -1,6 +1,5 @@
 //! Checks streams again while the transport runs, because operators edit them.
 
-use std::collections::HashMap;
 use std::time::Duration;
 
 use relaybus::{Error, Result};
@@ -17,10 +16,6 @@ use crate::shared::background::{lock, now, within};
 const INTERVAL: Duration = Duration::from_secs(60);
 /// A check needs the cluster's leader, without which streams still work.
 const TIMEOUT: Duration = Duration::from_secs(5);
-
-/// When to check the stream of each subject again. It is `None` if the user may not, because each attempt would add an
-/// error to the server's log.
-pub(super) type NextChecks = HashMap<String, Option<Instant>>;
 
 impl Connection {
     /// Rejects a send that the stream would confirm and then lose. A check that cannot be made passes.

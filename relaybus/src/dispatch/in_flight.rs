@@ -11,7 +11,12 @@ use crate::engine::HandlerSpec;
 use crate::envelope::{Envelope, RawPayload};
 use crate::event::{EventId, OrderingKey};
 use crate::handler_id::HandlerId;
-use crate::store::{Claimed, Lease};
+use crate::store::{Claimed, Lease, Run};
+
+/// The size of a run's events in bytes.
+pub(super) fn bytes_of(run: &Run) -> usize {
+    run.deliveries.iter().map(Claimed::bytes).sum()
+}
 
 /// The delivery that a slot is processing.
 #[derive(Clone, Debug)]
