@@ -4,24 +4,6 @@ use std::hash::{Hash, Hasher};
 use std::ops::Deref;
 use std::sync::Arc;
 
-use crate::error::{Error, Result};
-
-/// Checks that an id or a name has 1 to `max_bytes` bytes and no NUL character, so that every store can hold it.
-pub(crate) fn check_name(what: &str, name: &str, max_bytes: usize) -> Result {
-    if !(1..=max_bytes).contains(&name.len()) {
-        return Err(Error::configuration(format!(
-            "{what} must have 1 to {max_bytes} bytes, and this one has {} bytes: change its length",
-            name.len()
-        )));
-    }
-    if name.contains('\0') {
-        return Err(Error::configuration(format!(
-            "{what} must have no NUL character: remove or encode it"
-        )));
-    }
-    Ok(())
-}
-
 /// An immutable string: `'static` without an allocation, else shared by reference count.
 #[derive(Clone)]
 pub(crate) enum Text {

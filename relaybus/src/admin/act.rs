@@ -8,12 +8,11 @@
 use std::time::Duration;
 
 use super::access::{Actor, Level};
-use super::action::Action;
+use super::action::{Action, Retired};
 use super::handle::Admin;
 use super::plan::Plan;
 use super::records::{ActionRecord, Changes, NOTHING, Progress, Stage};
 use super::selection::BATCH;
-use super::subscriptions::Retired;
 use crate::clock::Timestamp;
 use crate::error::{Error, Result};
 use crate::handler_id::HandlerId;

@@ -594,3 +594,19 @@ impl Retries {
         command.filter(filter_of!(self))
     }
 }
+
+/// What an unsubscribe action applies to.
+#[derive(Clone, Copy)]
+pub(super) struct Retired<'a> {
+    pub(super) handler: &'a HandlerId,
+    pub(super) event_type: Option<&'a EventType>,
+    pub(super) discard: bool,
+}
+
+impl Retired<'_> {
+    pub(super) fn dead_letters(self) -> DeadLetters {
+        let mut selection = DeadLetters::of(self.handler.clone());
+        selection.event_type = self.event_type.cloned();
+        selection
+    }
+}

@@ -5,12 +5,10 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use super::action::{Action, DeadLetters, to_type};
+use super::action::{Action, DeadLetters, Retired, to_type};
 use super::errors::pattern_in;
 use super::filters::filter_of;
 use super::handle::Admin;
-use super::retries::STAYS_BLOCKED;
-use super::subscriptions::Retired;
 use super::why::Why;
 use super::words::{counted, exactly, number, span, time};
 use crate::clock::Timestamp;
@@ -20,6 +18,9 @@ use crate::handler_id::HandlerId;
 use crate::store::operate::{Count, Listing, PauseTarget, Queue};
 use crate::store::{DeliveryId, DeliveryStatus, is_erased};
 use crate::task::Chance;
+
+pub(super) const STAYS_BLOCKED: &str =
+    "will wait until you requeue or discard the dead letter. To let them run, add `--release`";
 
 /// A preview of an action that has not run yet. [`Admin::act`] executes a plan only once, even if you submit it
 /// several times.

@@ -2,10 +2,9 @@
 
 use std::time::Duration;
 
-use super::action::{Action, DeadLetters};
+use super::action::{Action, DeadLetters, Retired};
 use super::filters::Retries;
 use super::handle::Admin;
-use super::subscriptions::Retired;
 use super::words::span;
 use crate::error::{Error, Result};
 use crate::store::operate::PauseTarget;

@@ -3,7 +3,7 @@
 use super::filters::{Retries, filter_of, is_retry};
 use super::give_up::Parking;
 use super::handle::Admin;
-use super::plan::Plan;
+use super::plan::{Plan, STAYS_BLOCKED};
 use super::records::{Changes, Progress};
 use super::words::{counted, exactly};
 use crate::clock::Timestamp;
@@ -13,8 +13,6 @@ use crate::store::operate::{Change, Count, Delivery, Listing, Page};
 
 /// How many retries one transaction changes. Each takes a statement of its own.
 const BATCH: usize = 100;
-pub(super) const STAYS_BLOCKED: &str =
-    "will wait until you requeue or discard the dead letter. To let them run, add `--release`";
 
 impl Admin {
     /// The next selected retries that have not failed again since `planned_at`. With `due_after`, which only an action

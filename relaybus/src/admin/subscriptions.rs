@@ -1,6 +1,6 @@
 //! Lists durable subscriptions, and removes those of a retired handler.
 
-use super::action::DeadLetters;
+use super::action::Retired;
 use super::handle::Admin;
 use super::plan::Plan;
 use super::records::{Changes, NOTHING, Progress, Stage};
@@ -15,22 +15,6 @@ use crate::store::operate::{Change, Count, Counting, Delivery, Listing, Page};
 use crate::store::subscriptions::Subscription;
 use crate::subscriptions::announce::{TIMEOUT, announce};
 use crate::subscriptions::catch_up::catch_up;
-
-/// What an unsubscribe action applies to.
-#[derive(Clone, Copy)]
-pub(super) struct Retired<'a> {
-    pub(super) handler: &'a HandlerId,
-    pub(super) event_type: Option<&'a EventType>,
-    pub(super) discard: bool,
-}
-
-impl Retired<'_> {
-    fn dead_letters(self) -> DeadLetters {
-        let mut selection = DeadLetters::of(self.handler.clone());
-        selection.event_type = self.event_type.cloned();
-        selection
-    }
-}
 
 impl Admin {
     /// Returns all durable subscriptions, sorted by handler and event type. The list is empty if the store does not

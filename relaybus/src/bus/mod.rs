@@ -49,7 +49,6 @@ use std::time::Duration;
 use futures_util::future::BoxFuture;
 
 use crate::admin::Admin;
-use crate::catalog::{Catalog, CatalogView};
 use crate::dispatch::Until;
 use crate::engine::Engine;
 use crate::envelope::{Envelope, RawPayload};
@@ -121,13 +120,6 @@ impl<S: EventStore> RelayBus<S> {
             lifecycle: self.lifecycle.clone(),
             store: Arc::new(self.engine.store.clone()),
         }
-    }
-
-    /// Returns a wrapper around this bus that can publish only the events of the catalog `C`. Publishing any other
-    /// event through it is a compile error.
-    #[must_use]
-    pub fn for_catalog<C: Catalog>(&self) -> CatalogView<C, S> {
-        CatalogView::new(self.clone())
     }
 
     /// Publishes an event in the caller's transaction `tx`. It writes the event and one delivery for each of its

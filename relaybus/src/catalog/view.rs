@@ -30,6 +30,15 @@ pub struct CatalogView<C, S: EventStore> {
     catalog: PhantomData<fn() -> C>,
 }
 
+impl<S: EventStore> RelayBus<S> {
+    /// Returns a wrapper around this bus that can publish only the events of the catalog `C`. Publishing any other
+    /// event through it is a compile error.
+    #[must_use]
+    pub fn for_catalog<C: Catalog>(&self) -> CatalogView<C, S> {
+        CatalogView::new(self.clone())
+    }
+}
+
 impl<C: Catalog, S: EventStore> CatalogView<C, S> {
     pub(crate) fn new(bus: RelayBus<S>) -> Self {
         Self {

@@ -1,7 +1,7 @@
 //! The identity of an event.
 
 use crate::error::{Error, Result};
-use crate::text::{check_name, text_newtype};
+use crate::text::text_newtype;
 
 text_newtype! {
     /// The unique id of an event. Publishing and receiving are idempotent: events are deduplicated by this id.
@@ -36,6 +36,22 @@ impl std::str::FromStr for EventId {
     fn from_str(text: &str) -> Result<Self> {
         Self::new(text)
     }
+}
+
+/// Checks that an id or a name has 1 to `max_bytes` bytes and no NUL character, so that every store can hold it.
+pub(crate) fn check_name(what: &str, name: &str, max_bytes: usize) -> Result {
+    if !(1..=max_bytes).contains(&name.len()) {
+        return Err(Error::configuration(format!(
+            "{what} must have 1 to {max_bytes} bytes, and this one has {} bytes: change its length",
+            name.len()
+        )));
+    }
+    if name.contains('\0') {
+        return Err(Error::configuration(format!(
+            "{what} must have no NUL character: remove or encode it"
+        )));
+    }
+    Ok(())
 }
 
 #[cfg(test)]

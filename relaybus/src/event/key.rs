@@ -3,8 +3,9 @@
 use std::borrow::Cow;
 use std::sync::Arc;
 
+use super::id::check_name;
 use crate::error::{Error, Result};
-use crate::text::{check_name, text_newtype};
+use crate::text::text_newtype;
 
 text_newtype! {
     /// An ordering key. Each handler processes events with the same key one at a time, in commit order.

@@ -19,6 +19,7 @@ pub(crate) use hashed_type::HashedType;
 pub(crate) use hashed_type::fnv1a;
 pub(crate) use hashed_type::{RustName, same};
 pub use id::EventId;
+pub(crate) use id::check_name;
 pub use key::{KeyValue, OrderingKey};
 pub(crate) use new_ids::EventIds;
 pub(crate) use payload_reader::PayloadReader;

@@ -9,10 +9,9 @@ use crate::clock::Timestamp;
 use crate::engine::Engine;
 use crate::envelope::{Envelope, MAX_RELATED_ID_BYTES};
 use crate::error::{Error, Result};
-use crate::event::{EventId, OrderingKey};
+use crate::event::{EventId, OrderingKey, check_name};
 use crate::headers::Headers;
 use crate::store::{AppendBatch, NewEvent};
-use crate::text::check_name;
 use crate::trace::{TRACEPARENT, TRACESTATE};
 
 /// The settings from a publish builder. The first invalid setting is recorded, and its error is returned when the

@@ -6,10 +6,10 @@ use super::target::{Target, elsewhere};
 use crate::clock::Timestamp;
 use crate::engine::{Appending, Engine, TimerBody};
 use crate::error::{Error, Result};
+use crate::event::check_name;
 use crate::handler_id::HandlerId;
 use crate::store::timers::{TimerFound, TimerWrite, begin_for_timers, unsupported};
 use crate::store::{AppendBatch, EventStore, HandleOf, NewEvent, StoreTransaction};
-use crate::text::check_name;
 
 const MAX_NAME_BYTES: usize = 1_024;
 /// A firing holds a page of timers in memory.
