@@ -9,18 +9,26 @@
 //! The stores recognize their connections by memory address. Each transaction is boxed, so the address does not change.
 
 use std::any::{Any, TypeId};
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 use std::ops::{Deref, DerefMut};
 use std::sync::Mutex;
 
 use crate::background::lock;
 
-static ADDRESSES: Mutex<BTreeSet<usize>> = Mutex::new(BTreeSet::new());
+/// Says for each connection whether a call on it was dropped midway.
+static ADDRESSES: Mutex<BTreeMap<usize, bool>> = Mutex::new(BTreeMap::new());
 
 /// Whether `connection` belongs to a transaction that a store has opened, rather than one that the application began
 /// itself. The connection's type does not show that, so the stores register their connections by address.
 pub(crate) fn is_store_transaction<C: ?Sized>(connection: &C) -> bool {
-    lock(&ADDRESSES).contains(&std::ptr::from_ref(connection).addr())
+    lock(&ADDRESSES).contains_key(&std::ptr::from_ref(connection).addr())
+}
+
+/// Records that a call on `connection` was dropped midway, if it belongs to a store's transaction.
+#[cfg(feature = "sqlite")]
+pub(crate) fn record_dropped_call<C>(connection: &C) {
+    let address: usize = std::ptr::from_ref(connection).addr();
+    (lock(&ADDRESSES).entry(address)).and_modify(|is_dropped| *is_dropped = true);
 }
 
 /// Implements `StoreTransaction::lend` for a transaction that dereferences to its connection.
@@ -43,7 +51,7 @@ where
 pub(crate) struct Registered<T> {
     /// Keeps the address of the transaction's connection registered. It is declared first so that it is dropped first:
     /// the address must be unregistered before its memory can be reused.
-    _entry: Entry,
+    entry: Entry,
     transaction: Box<T>,
 }
 
@@ -51,16 +59,21 @@ impl<T> Registered<T> {
     pub(crate) fn new<C>(transaction: T, connection: fn(&T) -> &C) -> Self {
         let transaction: Box<T> = Box::new(transaction);
         let address: usize = std::ptr::from_ref(connection(&transaction)).addr();
-        lock(&ADDRESSES).insert(address);
+        lock(&ADDRESSES).insert(address, false);
         Self {
-            _entry: Entry(address),
+            entry: Entry(address),
             transaction,
         }
     }
 
+    #[cfg(feature = "sqlite")]
+    pub(crate) fn has_dropped_call(&self) -> bool {
+        lock(&ADDRESSES).get(&self.entry.0) == Some(&true)
+    }
+
     #[cfg(feature = "postgres")]
     pub(crate) fn into_inner(self) -> T {
-        drop(self._entry);
+        drop(self.entry);
         *self.transaction
     }
 }

@@ -114,8 +114,7 @@ fn run_in_clone(tally: &mut Tally) -> Outcome {
         // A laptop runs this many tests at once, and they share the limit of open files.
         let mut tests = program(name);
         tests.args(["--quiet", "--test-threads=10"]);
-        // Handlers share commits only on Linux, so other systems do not compile these tests.
-        let ended = child::run(tests.args(["--skip", "handler_commits::"]))?;
+        let ended = child::run(&mut tests)?;
         notes.push(format!("{name}: {}", counted(ended, tally)?));
     }
     Ok(notes.join("; "))

@@ -25,8 +25,7 @@ struct Note {
     text: String,
 }
 
-// How many waiting calls share a commit depends on timing.
-#[consumer(Note, id = "notes.read", transactional, batch = 1)]
+#[consumer(Note, id = "notes.read", transactional)]
 async fn read(_: &Note, _: &mut SqliteConnection) -> relaybus::Result {
     Ok(())
 }
@@ -218,15 +217,15 @@ async fn a_busy_worker_pauses_only_if_other_connections_exist() {
 
 #[tokio::test]
 async fn a_handler_waits_for_a_slow_process_but_not_forever_for_a_frozen_one() {
-    use super::connection::fair_lock::{FairLock, Role};
+    use super::connection::{fair_lock::FairLock, turns::Role};
     use std::{sync::Arc, time::Duration};
     let folder = tempfile::tempdir().unwrap();
     let path = folder.path().join("bus.db");
     let [own, others] = [(); 2].map(|()| Arc::new(Neighbours::new(&path)));
     others.announce();
-    let _held = FairLock::new(&path, others).enter(Role::Handler).await;
+    let _held = FairLock::new(&path, others).enter(Role::Handler(0)).await;
     let gate = FairLock::new(&path, Arc::clone(&own));
-    let mut entering = Box::pin(gate.enter(Role::Handler));
+    let mut entering = Box::pin(gate.enter(Role::Handler(0)));
 
     // The paused clock does not advance while the search for other connections runs.
     tokio::time::pause();
@@ -241,14 +240,14 @@ async fn a_handler_waits_for_a_slow_process_but_not_forever_for_a_frozen_one() {
 /// The waits for the gate are in virtual time.
 #[tokio::test(start_paused = true)]
 async fn a_frozen_process_delays_other_writes_by_250_ms_once_and_then_by_20_ms() {
-    use super::connection::fair_lock::{FairLock, Role};
+    use super::connection::{fair_lock::FairLock, turns::Role};
     use std::sync::Arc;
     for role in [Role::Foreground, Role::Background] {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("bus.db");
         let [frozen, gate] =
             [(); 2].map(|()| FairLock::new(&path, Arc::new(Neighbours::new(&path))));
-        let _held = frozen.enter(Role::Handler).await;
+        let _held = frozen.enter(Role::Handler(0)).await;
         for millis in [250, 20, 20] {
             let began = tokio::time::Instant::now();
             drop(gate.enter(role).await);

@@ -12,6 +12,9 @@
 )]
 
 mod admin_query_costs;
+mod cancellation;
+#[path = "../shared/cancelled_publish.rs"]
+mod cancelled_publish;
 mod catch_up;
 #[path = "../shared/clones.rs"]
 mod clones;

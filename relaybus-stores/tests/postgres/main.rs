@@ -21,6 +21,8 @@ mod backlogs;
 mod blocked_keys;
 #[cfg(unix)]
 mod busy_pooler;
+#[path = "../shared/cancelled_publish.rs"]
+mod cancelled_publish;
 mod catch_up;
 #[cfg(unix)]
 mod claim_statements;

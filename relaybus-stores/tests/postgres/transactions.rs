@@ -407,3 +407,26 @@ async fn inspecting_a_locked_delivery_does_not_hold_a_connection_for_long() {
     worker.close(at(2)).await;
     store.parts().backend.close().await.unwrap();
 }
+
+#[tokio::test]
+async fn a_cancelled_publish_leaves_all_events_or_none_in_the_applications_transaction() {
+    use crate::cancelled_publish::{cancel_at, events};
+    let schema = Schema::new();
+    let store = one_connection(&schema, "cancelled").await;
+    let mut round: usize = 0;
+    for is_fresh in [true, false] {
+        for point in 0.. {
+            let (mut own, before) = (connect().await, count(&schema).await);
+            sqlx::raw_sql("BEGIN").execute(&mut own).await.unwrap();
+            round += 1;
+            let batch = events(round, 300, 10, is_fresh);
+            let has_finished = cancel_at(point, store.append(own.handle(), &batch)).await;
+            drop(sqlx::raw_sql("COMMIT").execute(&mut own).await);
+            let added: i64 = count(&schema).await - before;
+            assert!(added == 300 || added == 0 && !has_finished, "{added}");
+            if has_finished {
+                break;
+            }
+        }
+    }
+}

@@ -71,6 +71,40 @@ async fn paths_that_cannot_be_a_store_are_rejected() {
     assert!(prefix.contains("`My-Bus`"), "{prefix}");
 }
 
+#[tokio::test]
+async fn a_url_opens_the_file_that_it_names() {
+    let folder = tempfile::tempdir().unwrap();
+    let path = folder.path().join("the depot.db");
+    let text = path.to_str().unwrap();
+    let expected = SqliteStore::open(&path).await.unwrap();
+    for url in [
+        format!("sqlite:{text}"),
+        format!("sqlite://{text}"),
+        format!("sqlite://{}?mode=rwc", text.replace(' ', "%20")),
+    ] {
+        let store = SqliteStore::open(&url).await.unwrap();
+        assert_eq!(store.path(), expected.path(), "{url}");
+    }
+}
+
+/// Earlier releases took a URL for a file's name, so that file can hold events.
+#[cfg(unix)]
+#[test]
+fn a_url_is_rejected_while_a_file_has_its_literal_name() {
+    let folder = tempfile::tempdir().unwrap();
+    let set_up = || {
+        let mut process = crate::processes::process("setup", "sqlite:depot.db".as_ref());
+        crate::processes::answer_of(&process.current_dir(&folder).output().unwrap())
+    };
+    let [literal, meant] = ["sqlite:depot.db", "depot.db"].map(|name| folder.path().join(name));
+    assert_eq!(set_up(), "done");
+    assert!(meant.exists() && !literal.exists());
+    std::fs::rename(&meant, &literal).unwrap();
+    let error: String = set_up();
+    assert!(error.contains("`./sqlite:depot.db`"), "{error}");
+    assert!(!meant.exists());
+}
+
 #[cfg(unix)]
 #[tokio::test]
 async fn pipes_sockets_and_devices_are_rejected_without_blocking() {

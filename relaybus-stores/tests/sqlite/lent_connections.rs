@@ -65,11 +65,11 @@ async fn only_the_listed_settings_differ_from_those_of_sqlx() {
     let cases = [
         (
             builder(),
-            "checkpoint_fullfsync fullfsync journal_size_limit temp_store",
+            "checkpoint_fullfsync fullfsync journal_size_limit secure_delete temp_store",
         ),
         (
             builder().durability(Durability::Normal).foreign_keys(false),
-            "checkpoint_fullfsync foreign_keys journal_size_limit synchronous temp_store",
+            "checkpoint_fullfsync foreign_keys journal_size_limit secure_delete synchronous temp_store",
         ),
     ];
     for (builder, intended) in cases {

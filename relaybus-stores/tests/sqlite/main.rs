@@ -13,6 +13,9 @@ mod admin_query_costs;
 mod atomicity;
 mod budgets;
 mod callers;
+mod cancellation;
+#[path = "../shared/cancelled_publish.rs"]
+mod cancelled_publish;
 #[path = "../shared/clones.rs"]
 mod clones;
 #[cfg(target_os = "linux")]
@@ -24,10 +27,11 @@ mod data;
 mod deleted_rows;
 #[path = "../shared/early_ends.rs"]
 mod early_ends;
+mod erased_bytes;
 mod faults;
 mod files;
-#[cfg(target_os = "linux")]
 mod handler_commits;
+mod keeping_up;
 mod kit;
 #[allow(dead_code, reason = "some of these cases need a store with lanes")]
 #[path = "../shared/lanes.rs"]

@@ -123,20 +123,30 @@ async fn read_half(store: &SqliteStore) -> u64 {
 /// Runs the service, and returns a database with only the data that it has synced, and the number of its syncs.
 fn after_power_failure(folder: &TempDir, role: &str) -> (PathBuf, u64) {
     let file = |name: &str| folder.path().join(name);
-    std::fs::write(file("syncs.c"), include_str!("power_failures.c")).unwrap();
-    let mut compiler = Command::new("cc");
-    compiler.args(["-std=c23", "-shared", "-fPIC", "-o", "syncs.so", "syncs.c"]);
-    assert!(compiler.current_dir(folder).status().unwrap().success());
-
     let mut service = Command::new(std::env::current_exe().unwrap());
     service.args(["--exact", "power_failures::a_service", "--nocapture"]);
     service.env(ROLE, role).env(FILE, file("bus.db"));
-    // `LD_PRELOAD` cannot name a path with a space.
-    service.current_dir(folder).env("LD_PRELOAD", "./syncs.so");
+    preload(
+        folder.path(),
+        include_str!("power_failures.c"),
+        [&mut service],
+    );
     let syncs = answer_of(&service.env("SYNCS", file("syncs")).output().unwrap());
     std::fs::rename(file("bus.db.synced"), file("left.db")).unwrap();
     std::fs::rename(file("bus.db-wal.synced"), file("left.db-wal")).unwrap();
     (file("left.db"), syncs.parse().unwrap())
+}
+
+/// Compiles the C `source` in `folder`, and lets it replace the C library's syncs in these processes.
+pub(crate) fn preload<const N: usize>(folder: &Path, source: &str, processes: [&mut Command; N]) {
+    std::fs::write(folder.join("syncs.c"), source).unwrap();
+    let mut compiler = Command::new("cc");
+    compiler.args(["-std=c23", "-shared", "-fPIC", "-o", "syncs.so", "syncs.c"]);
+    assert!(compiler.current_dir(folder).status().unwrap().success());
+    for process in processes {
+        // `LD_PRELOAD` cannot name a path with a space.
+        process.current_dir(folder).env("LD_PRELOAD", "./syncs.so");
+    }
 }
 
 /// The numbers of events, invoices, unfinished deliveries and claimed deliveries.

@@ -52,7 +52,7 @@ async fn a_process() {
     }
 }
 
-fn process(role: &str, file: &Path) -> Command {
+pub(crate) fn process(role: &str, file: &Path) -> Command {
     let mut command = Command::new(std::env::current_exe().unwrap());
     command
         .args(["--exact", "processes::a_process", "--nocapture"])

@@ -141,6 +141,7 @@ pub(crate) async fn begin_for_timers<S: EventStore>(
         budget: Some(TRANSACTION_TIMEOUT),
         lock_timeout,
         is_for_timers: true,
+        erases: true,
         ..TransactionOptions::default()
     };
     store.begin(&options).await

@@ -13,6 +13,7 @@
 
 mod announced;
 pub(super) mod insert_batcher;
+mod partial_writes;
 mod plan;
 mod positions;
 pub(super) mod subscriptions_version;
@@ -30,8 +31,8 @@ use relaybus::store::{
 use relaybus::{Error, Result, clock::Timestamp};
 
 use self::insert_batcher::InsertBatcher;
+use self::partial_writes::{PartialWrites, fits_one_command};
 use self::subscriptions_version::SubscriptionsVersion;
-use super::connection::commands::Commands;
 use super::connection::lock;
 use super::connection::server::TIMEOUT;
 use super::db::Db;
@@ -103,9 +104,8 @@ impl Publisher {
                 });
             }
             self.check_subscriptions(batch, None).await?;
-            let commands = self.db.connections.commands(STORING).inside(session);
             let appended = self
-                .write(commands, batch, now, DuplicateCheck::SuppliedIds)
+                .write(session, batch, now, DuplicateCheck::SuppliedIds)
                 .await?;
             self.check_subscriptions(batch, Some(&appended)).await?;
             return Ok(appended);
@@ -259,8 +259,7 @@ impl Publisher {
         let mut backoff = Backoff::new(state.max_lock_wait());
         let mut check = DuplicateCheck::SuppliedIds;
         loop {
-            let commands = self.db.connections.commands(STORING).inside(session);
-            let error = match self.write(commands, batch, now, check).await {
+            let error = match self.write(session, batch, now, check).await {
                 Err(error) if is_first => error,
                 result => return result,
             };
@@ -279,11 +278,12 @@ impl Publisher {
 
     async fn write(
         &self,
-        mut commands: Commands<'_>,
+        session: &mut ClientSession,
         batch: &AppendBatch,
         now: Timestamp,
         check: DuplicateCheck,
     ) -> Result<Appended> {
+        let mut commands = self.db.connections.commands(STORING).inside(session);
         let checked_events = batch
             .events
             .iter()
@@ -294,12 +294,22 @@ impl Publisher {
         let known = commands.rows_by_id(ids, doc! {}).await?;
         let mut plan = Plan::new(batch, known, now)?;
         self.assign_positions(&mut commands, &mut plan, now).await?;
-        commands.insert(&plan.documents()).await?;
-        // A duplicate publish can add deliveries for new handlers to a stored event. Append those handlers to the list
-        // in the event's document (`hs`). This also keeps a concurrent purge from deleting the event that the new
-        // deliveries need: the purge deletes an event only if that list has not grown since the purge read it.
-        commands.update(plan.added_handlers()).await?;
-        Ok(Appended {
+        let (documents, added_handlers) = (plan.documents(), plan.added_handlers());
+        let is_one_command: bool = added_handlers.is_empty() && fits_one_command(&documents);
+        // The store's own transactions have `has_partial_publish`.
+        let is_safe: bool = is_one_command || self.transactions.state(session).is_some();
+        let mut writes = PartialWrites::guard(session, !is_safe).await?;
+        let mut commands = self.db.connections.commands(STORING).inside(writes.session);
+        let written = async {
+            commands.insert(&documents).await?;
+            // A duplicate publish can add deliveries for new handlers to a stored event. Append those handlers to the list
+            // in the event's document (`hs`). This also keeps a concurrent purge from deleting the event that the new
+            // deliveries need: the purge deletes an event only if that list has not grown since the purge read it.
+            commands.update(added_handlers).await
+        };
+        let written = written.await;
+        writes.have_returned();
+        written.map(|_| Appended {
             outcomes: plan.outcomes,
         })
     }

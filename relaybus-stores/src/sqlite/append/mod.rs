@@ -1,8 +1,8 @@
 //! Storing events with their deliveries.
 //!
-//! Invariant: an event is stored with all its deliveries or not at all, inside the caller's transaction. Each event is
-//! inserted into a view whose trigger writes the event and its deliveries (`schema.sql`). That is a single statement,
-//! so a dropped future cannot leave an event without deliveries in a transaction that the caller commits anyway.
+//! Invariant: a batch is stored with all its deliveries or not at all, inside the caller's transaction, even if the caller drops
+//! the future and commits anyway. Each event is inserted into a view whose trigger writes the event and its deliveries
+//! (`schema.sql`), which is a single statement. A batch of several statements has a savepoint: see [`Unfinished`].
 //!
 //! Order: SQLite assigns each event's sequence number (`seq`) under the write lock, so the numbers follow commit order.
 //! The events of a batch are written in the given order. Events with newly generated ids are written in groups, and
@@ -19,6 +19,7 @@ pub(super) mod timers;
 
 use std::sync::Arc;
 
+use futures_util::FutureExt;
 use relaybus::event::{EventId, EventType};
 use relaybus::store::{AppendBatch, AppendOutcome, Appended, ERASED_HEADERS, NewEvent, StoredCopy};
 use relaybus::{Error, Result, clock::Timestamp};
@@ -27,12 +28,12 @@ use sqlx::sqlite::SqliteConnection;
 
 use self::shared_commits::SharedCommits;
 use super::connection::call::{Call, Outcome, first_row, run};
-use super::connection::fair_lock::Role;
 use super::connection::pool::is_open_on;
+use super::connection::turns::Role;
 use super::db::Db;
 use super::error::extended_code;
 use super::sql::{CallPosition, Sql};
-use crate::lent::is_store_transaction;
+use crate::lent::{is_store_transaction, record_dropped_call};
 use crate::rejections::{is_rejected_append, without_transaction};
 use crate::sqlite::encoding::args::{Binds, encode_id, json_list};
 
@@ -82,7 +83,7 @@ fn is_large(event: &NewEvent) -> bool {
 }
 
 /// Whether an id conflict could reject the batch after some of its events have been written. Such a batch needs a
-/// savepoint.
+/// savepoint even in a transaction of its own.
 pub(super) fn needs_savepoint(batch: &AppendBatch) -> bool {
     batch.events.len() > 1 && batch.events.iter().any(|event| !event.fresh_id)
 }
@@ -154,20 +155,31 @@ impl Publisher {
         connection: &mut SqliteConnection,
         batch: &AppendBatch,
     ) -> Result<Appended> {
-        if !needs_savepoint(batch) {
-            return self.append_chunks(connection, batch).await;
-        }
         let sql = &self.db.sql.fixed;
         let bare = |statement| Call::new(statement, Binds::default());
-        self.run_in(connection, bare(&sql.begin_batch)).await?;
-        let appended = self.append_chunks(connection, batch).await;
-        let is_rejected = appended.as_ref().is_err_and(is_rejected_append);
-        if is_rejected {
-            self.run_in(connection, bare(&sql.undo_batch)).await?;
-        }
-        if is_rejected || appended.is_ok() {
-            self.run_in(connection, bare(&sql.end_batch)).await?;
-        }
+        let mut call = Unfinished {
+            connection,
+            undo: None,
+            has_returned: false,
+        };
+        let appended = async {
+            if chunks(&batch.events).nth(1).is_none() {
+                return self.append_chunks(call.connection, batch).await;
+            }
+            self.run_in(call.connection, bare(&sql.begin_batch)).await?;
+            call.undo = Some(bare(&sql.undo_batch));
+            let appended = self.append_chunks(call.connection, batch).await;
+            if appended.as_ref().is_err_and(is_rejected_append) {
+                self.run_in(call.connection, bare(&sql.undo_batch)).await?;
+            } else if appended.is_err() {
+                return appended;
+            }
+            call.undo = None;
+            self.run_in(call.connection, bare(&sql.end_batch)).await?;
+            appended
+        };
+        let appended = appended.await;
+        call.has_returned = true;
         appended
     }
 
@@ -309,6 +321,26 @@ impl Publisher {
         } else {
             FollowUp::Nothing
         })
+    }
+}
+
+/// An append in the caller's transaction. If it is dropped midway, a transaction of the store can no longer commit.
+struct Unfinished<'c> {
+    connection: &'c mut SqliteConnection,
+    /// Rolls back to the batch's savepoint, while only a part of the batch may have been written.
+    undo: Option<Call>,
+    has_returned: bool,
+}
+
+impl Drop for Unfinished<'_> {
+    fn drop(&mut self) {
+        if !self.has_returned {
+            record_dropped_call(self.connection);
+        }
+        // The first poll queues the statement, so sqlx runs it before any that the caller sends.
+        if let Some(undo) = self.undo.take() {
+            drop(run(self.connection, undo).now_or_never());
+        }
     }
 }
 

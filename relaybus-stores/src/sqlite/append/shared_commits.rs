@@ -24,7 +24,7 @@ use tokio::sync::oneshot;
 use super::{Publisher, STORING, call_of, chunks, is_large};
 use crate::background::lock;
 use crate::sqlite::connection::call::{Call, Outcome};
-use crate::sqlite::connection::fair_lock::Role;
+use crate::sqlite::connection::turns::Role;
 use crate::sqlite::connection::writer::{FinishOnDrop, Writer};
 use crate::sqlite::encoding::args::Binds;
 use crate::sqlite::error::reject_nested_write;

@@ -85,8 +85,9 @@ impl Breaks {
         account.free_since = instant();
     }
 
-    /// Takes a break if `owed` has reached [`MIN_BREAK`] and the file has a connection that no store has opened.
-    pub(crate) async fn take(&self) {
+    /// Takes a break if `owed` has reached [`MIN_BREAK`] and the file has a connection that no store has opened. Calls
+    /// `before` when the break begins.
+    pub(crate) async fn take(&self, before: impl FnOnce()) {
         let owed: Duration = lock(&self.account).owed;
         if owed >= MIN_BREAK {
             let was_long: bool = std::mem::take(&mut lock(&self.account).was_long);
@@ -94,6 +95,7 @@ impl Breaks {
                 drop(search.await);
             }
             if self.neighbours.has_others() {
+                before();
                 let (number, written_at) =
                     (lock(&self.account).taken, self.neighbours.written_at());
                 sleep(owed).await;

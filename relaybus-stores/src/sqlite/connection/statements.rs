@@ -8,7 +8,7 @@ use sqlx::sqlite::{SqlitePool, SqliteRow};
 
 use super::Connections;
 use super::call::{Call, Outcome, rows, run};
-use super::fair_lock::Role;
+use super::turns::Role;
 use crate::sqlite::encoding::args::Binds;
 use crate::sqlite::error::store_error;
 use crate::statements::Statement;

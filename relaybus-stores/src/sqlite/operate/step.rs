@@ -20,8 +20,9 @@ pub(super) async fn apply(store: &Operator, step: &Step) -> Result<Record> {
     store.db.connections.recheck_file()?;
     let sql = &store.db.sql.operate;
     let failed = |error| store.db.connections.error("apply an admin action", error);
-    let mut deletes = Deletes::default();
+    let (mut deletes, mut options) = (Deletes::default(), TransactionOptions::default());
     for &(ref change, now) in &step.changes {
+        options.erases |= matches!(change, Change::Discard(_) | Change::DiscardPending(_));
         match change {
             // Some changes need work before the transaction begins. A purge selects its rows without the write lock. A
             // hand-over or a discard first finishes the takeover of ended sessions, in separate transactions.
@@ -34,10 +35,7 @@ pub(super) async fn apply(store: &Operator, step: &Step) -> Result<Record> {
             _ => {}
         }
     }
-    let mut transaction = store
-        .transactions
-        .begin(&TransactionOptions::default())
-        .await?;
+    let mut transaction = store.transactions.begin(&options).await?;
     if !step.is_recorded() {
         change(store, &mut transaction, step, &mut deletes)
             .await

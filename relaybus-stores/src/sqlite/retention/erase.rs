@@ -17,8 +17,9 @@ use sqlx::Row;
 use sqlx::sqlite::SqliteRow;
 
 use super::Retention;
-use crate::sqlite::connection::call::{Call, changes};
+use crate::sqlite::connection::call::{Call, Outcome, changes};
 use crate::sqlite::encoding::args::{Binds, decode_id, id_list, integer};
+use crate::sqlite::sql::Sql;
 
 /// The number of events that `unerased_events` scans per page.
 const PAGE: usize = 2_000;
@@ -46,7 +47,7 @@ impl Retention {
                     .with("handlers", handlers.as_str());
                 calls.push(Call::new(&sql.erase_event, binds));
             }
-            let results = connections.write_together("erase payloads", calls).await?;
+            let results = self.overwrite("erase payloads", calls).await?;
             erased += results
                 .iter()
                 .map(|outcomes| changes(outcomes, 0))
@@ -54,11 +55,18 @@ impl Retention {
         }
         if request.clears_errors {
             let call = Call::new(&sql.clear_errors, of_events());
-            connections
-                .write_together("erase errors", vec![call])
-                .await?;
+            self.overwrite("erase errors", vec![call]).await?;
         }
         Ok(erased)
+    }
+
+    /// Runs `calls` in a transaction that also overwrites the pages that it frees, and returns the results of each.
+    async fn overwrite(&self, what: &str, mut calls: Vec<Call>) -> Result<Vec<Vec<Outcome>>> {
+        calls.insert(0, secure_delete(&self.db.sql, true));
+        calls.push(secure_delete(&self.db.sql, false));
+        let mut results = self.db.connections.write_together(what, calls).await?;
+        results.pop();
+        Ok(results.split_off(1))
     }
 
     pub(crate) async fn unerased_page(&self, after: Option<&str>) -> Result<Page<EventId>> {
@@ -82,4 +90,10 @@ impl Retention {
         let items = found.into_iter().filter_map(|(_, id)| id).collect();
         Ok(Page { items, next })
     }
+}
+
+/// Sets whether a connection also overwrites the pages that it frees.
+pub(crate) fn secure_delete(sql: &Sql, is_on: bool) -> Call {
+    let statements = [&sql.fixed.secure_delete_fast, &sql.fixed.secure_delete_on];
+    Call::new(statements[usize::from(is_on)], Binds::default())
 }

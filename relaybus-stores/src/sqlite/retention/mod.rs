@@ -11,6 +11,7 @@ use relaybus::store::operate::{Answer, Page};
 use relaybus::store::{EraseRequest, PurgeRequest, Purged, RetentionStore};
 
 use super::db::Db;
+pub(super) use erase::secure_delete;
 
 /// Purges and erases finished events.
 #[derive(Debug)]

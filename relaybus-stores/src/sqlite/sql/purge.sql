@@ -64,6 +64,11 @@ UPDATE {events} SET removed = concat(removed, :handler, char(10)) WHERE seq = :s
 SELECT e.seq, e.handlers FROM {events} e WHERE e.id IN (SELECT unhex(value) FROM json_each(:ids)) AND e.headers <> :headers
   AND NOT {>is_unfinished} AND NOT (:keeps_dead AND {>has_dead_letter});
 
+-- name: secure_delete
+-- `FAST` overwrites deleted rows only in pages that SQLite writes anyway. `ON` also overwrites freed pages, which would make a purge
+-- write a hundred times more.
+PRAGMA secure_delete = {#on}ON{/on}{#fast}FAST{/fast};
+
 -- name: erase_event
 UPDATE {events} SET payload = :payload, headers = :headers WHERE seq = :seq AND handlers = :handlers;
 

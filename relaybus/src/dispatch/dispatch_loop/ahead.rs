@@ -1,7 +1,7 @@
 //! Claims ahead for fast transactional handlers: each slot gets about 50 ms of work instead of one run.
 //!
 //! A claim has a high fixed cost, and a commit can open the next transaction only if that transaction's event is already
-//! claimed. Each event keeps its own attempt and fencing token. The runs wait in the [`WorkQueue`] for any slot, and a
+//! claimed. Each event keeps its own transaction and fencing token. The runs wait in the [`WorkQueue`] for any slot, and a
 //! handler's *depth* says how many of them count as one slot.
 //!
 //! | Risk | Rule |

@@ -45,7 +45,7 @@ use super::Sessions;
 use super::lease::session::{LastClaim, SqliteSession};
 use crate::background::instant;
 use crate::sqlite::connection::call::{rows, run};
-use crate::sqlite::connection::fair_lock::Role;
+use crate::sqlite::connection::turns::Role;
 use crate::sqlite::encoding::args::Binds;
 use crate::sqlite::error::is_unmatched;
 use crate::sqlite::options::Durability;
@@ -211,7 +211,7 @@ impl Sessions {
             .db
             .connections
             .writer()
-            .run_with(needed, Role::Background, vec![call])
+            .run_with(needed, Role::Cycle, vec![call])
             .await
         {
             Ok(results) => results.into_iter().next().unwrap_or_default(),
