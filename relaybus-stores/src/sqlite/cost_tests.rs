@@ -140,9 +140,9 @@ async fn takes_break(store: &SqliteStore) -> bool {
     }
     let breaks = super::connection::breaks::Breaks::new(neighbours);
     breaks.released(Duration::from_millis(500));
-    assert!(breaks.take().now_or_never().is_some(), "it is not due yet");
+    assert!(breaks.take(|| ()).now_or_never().is_some(), "it is not due yet");
     breaks.released(Duration::from_millis(100));
-    breaks.take().now_or_never().is_none()
+    breaks.take(|| ()).now_or_never().is_none()
 }
 
 #[cfg(target_os = "linux")]
@@ -162,7 +162,7 @@ async fn a_worker_pauses_again_sooner_if_another_connection_wrote_during_its_bre
         }
         let breaks = super::connection::breaks::Breaks::new(neighbours);
         breaks.released(Duration::from_millis(600));
-        let mut first = Box::pin(breaks.take());
+        let mut first = Box::pin(breaks.take(|| ()));
         assert!((&mut first).now_or_never().is_none());
         if writes {
             own.execute("INSERT INTO requests VALUES (1)")
@@ -171,7 +171,7 @@ async fn a_worker_pauses_again_sooner_if_another_connection_wrote_during_its_bre
         }
         first.await;
         breaks.released(Duration::from_millis(250));
-        assert_eq!(breaks.take().now_or_never().is_none(), writes);
+        assert_eq!(breaks.take(|| ()).now_or_never().is_none(), writes);
     }
 }
 
