@@ -47,7 +47,7 @@ pub use crate::registry::{
 };
 pub use crate::retry::{Attempts, RetryOverrides};
 pub use crate::store::{Family, IsolationLevel, TypeRef};
-pub use crate::transport::memory::{InboxMemory, Presence};
+pub use crate::transport::memory::{InboxMemory, Presence, Witness};
 pub use futures_util::future::BoxFuture;
 #[cfg(feature = "cron")]
 pub use relaybus_macros::cron_arguments;

@@ -5,6 +5,9 @@
 #[path = "exchange/bus_per_shard.rs"]
 mod bus_per_shard;
 
+#[path = "exchange/receivers/mod.rs"]
+mod receivers;
+
 use relaybus_tests::exchange::{OnKafka, OnRabbitMq, run};
 
 const MEMBER: &str = env!("CARGO_BIN_EXE_exchange-member");

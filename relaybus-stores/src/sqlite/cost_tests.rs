@@ -140,7 +140,10 @@ async fn takes_break(store: &SqliteStore) -> bool {
     }
     let breaks = super::connection::breaks::Breaks::new(neighbours);
     breaks.released(Duration::from_millis(500));
-    assert!(breaks.take(|| ()).now_or_never().is_some(), "it is not due yet");
+    assert!(
+        breaks.take(|| ()).now_or_never().is_some(),
+        "it is not due yet"
+    );
     breaks.released(Duration::from_millis(100));
     breaks.take(|| ()).now_or_never().is_none()
 }

@@ -35,3 +35,7 @@ pub(super) fn unencodable(subject: &str, reason: impl Display) -> Error {
     let message = format!("the message cannot be written to the subject `{subject}`: {reason}");
     permanent("RELAYBUS_NATS_UNENCODABLE_EVENT", message)
 }
+
+pub(super) fn store_went_back() -> Error {
+    unavailable("the database has lost received events, as in a failover: they are read again")
+}

@@ -17,21 +17,19 @@ use relaybus::__private::Escaped;
 use relaybus::Error;
 use relaybus::codec::Message;
 use relaybus::transport::Inbox;
-use tokio::time::Instant;
 
 use super::connection::Connection;
 use super::consumer::Consumer;
 use super::position::Position;
 use super::stream_checks::Routing;
-use crate::shared::background::{lock, now};
+use crate::shared::background::lock;
+use crate::shared::loss::Loss;
 
 /// One batch arrives while another is stored, and a consumer allows 1,000 unacknowledged messages by default.
 pub(super) const BATCH_SIZE: usize = 500;
 pub(super) const BATCH_BYTES: usize = 4 << 20;
 /// A standby polls the consumer after between half of this time and all of it.
 pub(super) const POLL_INTERVAL: Duration = Duration::from_secs(2);
-/// How long removed messages count as a problem.
-const LOSS_SHOWN_FOR: Duration = Duration::from_secs(24 * 3600);
 
 /// The problems of one destination.
 #[derive(Default)]
@@ -42,8 +40,7 @@ pub(super) struct Status {
     pub(super) misrouting: Option<String>,
     /// Why the stream could lose messages.
     risk: Option<String>,
-    /// Which unread messages the stream has removed, and when the reader noticed.
-    pub(super) loss: Option<(String, Instant)>,
+    pub(super) loss: Loss,
 }
 
 impl Status {
@@ -52,9 +49,9 @@ impl Status {
     }
 
     pub(super) fn problems(&self) -> Vec<String> {
-        let loss = (self.loss.as_ref()).filter(|(_, at)| now() - *at < LOSS_SHOWN_FOR);
+        let loss: Option<String> = self.loss.problem();
         let stoppage = self.failure.as_ref().or(self.misrouting.as_ref());
-        let problems = [stoppage, self.risk.as_ref(), loss.map(|(loss, _)| loss)];
+        let problems = [stoppage, self.risk.as_ref(), loss.as_ref()];
         problems.into_iter().flatten().cloned().collect()
     }
 }

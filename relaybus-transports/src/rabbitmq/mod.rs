@@ -59,11 +59,6 @@
 //!
 //! The AMQP client logs a few harmless errors when such a member starts. The log filter `lapin=off` hides them.
 //!
-//! **0.11.0 does not read `<queue>.ordered`.** To roll back, start a member of 0.11.0 beside the new ones, and wait a minute
-//! for it to bind the old queue. When `<queue>.ordered` is empty, stop the new members and delete that queue, which otherwise
-//! keeps filling. Pause the senders meanwhile if the order matters. A group that was first started on a later release needs
-//! `ordered_batches(true)` on 0.11.0.
-//!
 //! # Limits
 //!
 //! - The sender waits for an event's confirm before it sends the next event of that key, so a key gets one event per round trip.

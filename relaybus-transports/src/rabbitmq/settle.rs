@@ -30,13 +30,15 @@ use super::send::outcome;
 use super::status::{Part, Status};
 use super::topology::Topology;
 use super::writer::{Address, Answer};
-use crate::shared::background::{sleep, within};
+use crate::shared::background::{lock, sleep, within};
 use crate::shared::batch::Batch;
 use crate::shared::invalid::Invalid;
 use crate::shared::wire::Wire;
+use crate::shared::witnesses::Witnesses;
 
 /// How often a waiting batch checks that its channel is still open.
 const CHECK_INTERVAL: Duration = Duration::from_millis(100);
+const WITNESS_INTERVAL: Duration = Duration::from_secs(5);
 
 pub(super) struct Settler {
     pub(super) options: Arc<RabbitMqOptions>,
@@ -46,6 +48,7 @@ pub(super) struct Settler {
     pub(super) publishing: Arc<Publishing>,
     pub(super) stopping: CancellationToken,
     pub(super) status: Arc<Status>,
+    pub(super) witnesses: Witnesses,
 }
 
 impl Settler {
@@ -82,8 +85,12 @@ impl Settler {
         );
         let mut backoff = self.options.store_backoff;
         loop {
-            let error = match batch.store(&self.inbox).await {
-                Ok(invalid) => return Ok(invalid),
+            let error = match self.witnesses.store(&batch, &self.inbox).await {
+                Ok(Some(invalid)) => return Ok(invalid),
+                Ok(None) => match self.report_loss().await {
+                    Ok(()) => continue,
+                    Err(error) => error,
+                },
                 Err(error) => error,
             };
             let (transport, messages) = (self.options.name.as_str(), held.len());
@@ -92,6 +99,26 @@ impl Settler {
             self.status.report(Part::Inbox, Some(problem));
             self.wait(channel, backoff.next_wait()).await?;
         }
+    }
+
+    /// Notices a failover that no later batch reveals.
+    pub(super) async fn watch_inbox(&self) -> ! {
+        loop {
+            sleep(WITNESS_INTERVAL).await;
+            // After an error, the next check finds the same.
+            if let Ok(false) = self.witnesses.are_stored(&self.inbox).await {
+                drop(self.report_loss().await);
+            }
+        }
+    }
+
+    /// The broker has deleted the acknowledged messages, so only their senders can cure the loss.
+    async fn report_loss(&self) -> Result<()> {
+        if let Some(loss) = self.witnesses.describe_loss(&self.inbox).await? {
+            lock(&self.status.loss).report(loss);
+        }
+        self.witnesses.forget();
+        Ok(())
     }
 
     /// Sleeps for `delay`. Fails if the transport stops or the channel closes first.

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Mutex;
 
 use crate::shared::background::lock;
+use crate::shared::loss::Loss;
 
 /// The part of a subscription that has a problem, with the most serious first.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -20,12 +21,15 @@ pub(super) enum Part {
 }
 
 #[derive(Default)]
-pub(super) struct Status(Mutex<BTreeMap<Part, String>>);
+pub(super) struct Status {
+    parts: Mutex<BTreeMap<Part, String>>,
+    pub(super) loss: Mutex<Loss>,
+}
 
 impl Status {
     /// Sets or clears the problem of `part`, and returns whether it had one.
     pub(super) fn report(&self, part: Part, problem: Option<String>) -> bool {
-        let mut problems = lock(&self.0);
+        let mut problems = lock(&self.parts);
         match problem {
             Some(problem) => problems.insert(part, problem).is_some(),
             None => problems.remove(&part).is_some(),
@@ -34,10 +38,11 @@ impl Status {
 
     /// Whether no part up to `last` has a problem.
     pub(super) fn is_healthy(&self, last: Part) -> bool {
-        lock(&self.0).range(..=last).next().is_none()
+        lock(&self.parts).range(..=last).next().is_none()
     }
 
     pub(super) fn problem(&self) -> Option<String> {
-        lock(&self.0).values().next().cloned()
+        let stoppage: Option<String> = lock(&self.parts).values().next().cloned();
+        stoppage.or_else(|| lock(&self.loss).problem())
     }
 }

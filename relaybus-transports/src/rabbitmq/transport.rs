@@ -26,6 +26,7 @@ use crate::shared::background::{spawn, within};
 use crate::shared::rejections::Rejections;
 use crate::shared::subscription::subscribe_once;
 use crate::shared::wire::Wire;
+use crate::shared::witnesses::Witnesses;
 
 /// A transport that sends events to a RabbitMQ exchange and receives events from one queue.
 ///
@@ -236,6 +237,7 @@ impl Inner {
             publishing: self.publishing.clone(),
             stopping: self.stopping.clone(),
             status: Arc::default(),
+            witnesses: Witnesses::default(),
         });
         let (duty, status) = (Consuming::new(settler.clone()), settler.status.clone());
         let keeper = Keeper::new(Arc::new(duty), &self.options);

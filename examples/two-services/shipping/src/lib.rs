@@ -6,8 +6,8 @@ use std::sync::Arc;
 
 use contracts::{OrderCancelled, OrderEvents, OrderPlaced, OrderShipped};
 use relaybus::{
-    BoxError, DispatcherOptions, RelayBus, Route, State, bus::RelayBusBuilder, consumer, produce,
-    store::EventStore, transport::Transport,
+    BoxError, DispatcherOptions, HandlerContext, RelayBus, Route, State, bus::RelayBusBuilder,
+    consumer, produce, store::EventStore, transport::Transport,
 };
 use relaybus_stores::SqliteStore;
 use relaybus_stores::sqlite::SqliteTransaction;
@@ -26,6 +26,7 @@ relaybus::module! {
 #[consumer(OrderPlaced, id = "shipping.ship", transactional)]
 async fn ship(
     event: OrderPlaced,
+    context: &HandlerContext,
     tx: &mut SqliteTransaction,
     bus: State<RelayBus<SqliteStore>>,
 ) -> Result {
@@ -46,6 +47,8 @@ async fn ship(
                     carrier: "post".to_owned(),
                 },
             )
+            // After a restore of this database, the handler runs again. The same id lets `orders` drop the duplicate.
+            .id(format!("{}/shipped", context.event_id()))
             .await?;
     }
     Ok(())

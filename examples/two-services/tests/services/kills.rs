@@ -1,4 +1,5 @@
-//! Kills members of both services under traffic, and checks that every event is applied once and in its key's order.
+//! Kills members of both services under traffic, restores a database, and checks that every event is applied once and in its
+//! key's order.
 //!
 //! A member is this test program, started again. It has the example's bus and transport, and one more handler that logs
 //! each event in the service's database, because the example's own handlers would hide a repeated event.
@@ -10,6 +11,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use contracts::{OrderPlaced, OrderShipped};
+use relaybus::admin::{Action, Actor};
+use relaybus::clock::Timestamp;
+use relaybus::store::EventStore;
 use relaybus::{BoxError, RelayBus, consumer, handlers};
 use relaybus_servers::wait::Wait;
 use relaybus_servers::{ChildProcess, Folder, variable};
@@ -29,6 +33,7 @@ const DIRECTORY: &str = "TWO_SERVICES_DIRECTORY";
 const SERVICES: [&str; 2] = ["orders", "shipping"];
 
 /// Runs two members of each service. Each round publishes 100 events, and meanwhile replaces the older member of both.
+/// Then `shipping` loses 100 handled events in a restore.
 #[tokio::main]
 pub(crate) async fn assert_each_event_is_applied_once_in_order(url: &str, rounds: usize) {
     let folder = Folder::new("kills").unwrap();
@@ -59,6 +64,21 @@ pub(crate) async fn assert_each_event_is_applied_once_in_order(url: &str, rounds
     }
     // A graceful stop leaves the groups, so that the next run does not wait for these members.
     futures_util::future::join_all(pairs.into_iter().flatten().map(ChildProcess::stop)).await;
+
+    let backup = directory.join("backup.db");
+    let vacuum = sqlx::query("VACUUM INTO ?").bind(backup.to_str());
+    let reader = traffic.shipping.reader().await;
+    vacuum.execute(&mut *reader.unwrap()).await.unwrap();
+    for is_restored in [false, true] {
+        if is_restored {
+            traffic.restore_shipping(&backup, url).await.unwrap();
+        }
+        let pair = start_pair();
+        wait_until_started(&pair, directory).await;
+        traffic.publish(100).await.unwrap();
+        traffic.wait_until_applied().await;
+        futures_util::future::join_all(pair.map(ChildProcess::stop)).await;
+    }
 
     let placed = by_key(traffic.placed.clone());
     assert_eq!(by_key(traffic.log(&traffic.shipping).await), placed);
@@ -157,6 +177,22 @@ impl Traffic {
                 Ok(())
             })
             .await?;
+        }
+        Ok(())
+    }
+
+    /// Follows the manual's steps for a restore, while no member runs.
+    async fn restore_shipping(&mut self, backup: &Path, url: &str) -> Result {
+        let file = self.shipping.path().to_owned();
+        self.shipping.parts().backend.close().await?;
+        std::fs::rename(backup, &file)?;
+        self.shipping = SqliteStore::open(file).await?;
+        if url.starts_with("amqp") {
+            let mut handlers = self.publisher.handlers().into_iter().map(|one| one.id);
+            let handler = handlers.find(|id| id.is_route()).ok_or("no route")?;
+            let (admin, since) = (self.publisher.admin(), Some(Timestamp::EPOCH));
+            let plan = admin.plan(Action::BackfillAgain { handler, since }).await?;
+            admin.act(plan, &Actor::new("maria"), "a restore").await?;
         }
         Ok(())
     }

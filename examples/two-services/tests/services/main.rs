@@ -65,7 +65,7 @@ fn both_services_record_every_order_as_shipped_or_cancelled() {
 /// Kafka gets one round of kills, because it takes 20 s to notice a killed member.
 #[cfg(feature = "kafka")]
 #[test]
-fn the_services_talk_through_kafka_and_survive_kills() {
+fn the_services_talk_through_kafka_and_survive_kills_and_a_restore() {
     let brokers = relaybus_servers::kafka::SERVICE.shared().unwrap();
     let url = format!("kafka://{brokers}");
     assert_eq!(run(&["--broker", &url, "12"]).unwrap(), TWELVE_ORDERS);
@@ -74,7 +74,7 @@ fn the_services_talk_through_kafka_and_survive_kills() {
 
 #[cfg(feature = "nats")]
 #[test]
-fn the_services_talk_through_nats_and_survive_kills() {
+fn the_services_talk_through_nats_and_survive_kills_and_a_restore() {
     let url = relaybus_servers::nats::SERVICE.shared().unwrap();
     assert_eq!(run(&["--broker", &url, "12"]).unwrap(), TWELVE_ORDERS);
     kills::assert_each_event_is_applied_once_in_order(&url, 2);
@@ -82,7 +82,7 @@ fn the_services_talk_through_nats_and_survive_kills() {
 
 #[cfg(feature = "rabbitmq")]
 #[test]
-fn the_services_talk_through_rabbitmq_and_survive_kills() {
+fn the_services_talk_through_rabbitmq_and_survive_kills_and_a_restore() {
     let url = relaybus_servers::rabbitmq::SERVICE.shared().unwrap();
     assert_eq!(run(&["12", "--broker", &url]).unwrap(), TWELVE_ORDERS);
     kills::assert_each_event_is_applied_once_in_order(&url, 2);

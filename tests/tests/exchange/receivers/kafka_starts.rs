@@ -1,0 +1,215 @@
+//! Where a Kafka member starts, for each state of the group's offset and the store's record.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering::SeqCst};
+
+use relaybus::clock::{Clock, SystemClock};
+use relaybus::transport::Transport;
+use relaybus::{Envelope, Handler, MemoryStore, RelayBus};
+use relaybus_transports::kafka::rdkafka::admin::AdminOptions;
+use relaybus_transports::kafka::rdkafka::message::{Header, OwnedHeaders};
+use relaybus_transports::kafka::rdkafka::producer::{FutureProducer, FutureRecord};
+use relaybus_transports::kafka::rdkafka::{ClientConfig, Offset, TopicPartitionList};
+
+use super::site::{Broker, KEYS, Scanned, Site, create_topic, kafka_admin, start, until};
+
+/// What retention does, after which the inbox no longer drops a repeated event.
+const FORGET: &str = "DELETE FROM relaybus_events";
+
+/// Runs one member while the next `count` events arrive. With at least [`KEYS`] events, it reads every partition to its end.
+async fn receive(site: &Site, from_beginning: bool, count: i32) {
+    let transport = site.kafka().from_beginning(from_beginning).build().unwrap();
+    let member = site.member_with(Arc::new(transport)).await;
+    site.deliver(count).await;
+    member.stop().await.unwrap();
+}
+
+/// Does what the expiry of the offsets does.
+async fn delete_group(site: &Site) {
+    let (admin, options) = (kafka_admin(&site.address), AdminOptions::new());
+    until("the group is deleted", async || {
+        let deleted = admin.delete_groups(&[&site.name], &options).await;
+        deleted.unwrap()[0].is_ok()
+    })
+    .await;
+}
+
+async fn recreate_topic(site: &Site) {
+    let (admin, options) = (kafka_admin(&site.address), AdminOptions::new());
+    admin.delete_topics(&[&site.name], &options).await.unwrap();
+    create_topic(&site.address, &site.name).await;
+}
+
+/// Puts `count` events into each partition, with negative numbers and a record time that lies `days` back.
+async fn put_directly(site: &Site, count: i32, days: i64) {
+    let mut config = ClientConfig::new();
+    let producer: FutureProducer = config
+        .set("bootstrap.servers", &site.address)
+        .create()
+        .unwrap();
+    for number in 1..=3 * count {
+        let (id, body) = (
+            format!("direct-{number}"),
+            format!(r#"{{"key":-1,"number":-{number}}}"#),
+        );
+        let attributes = [
+            ("ce_specversion", "1.0"),
+            ("ce_id", &id),
+            ("ce_type", "parcel.scanned.v1"),
+            ("ce_source", "other"),
+        ];
+        let add = |all: OwnedHeaders, (key, value)| {
+            all.insert(Header {
+                key,
+                value: Some(value),
+            })
+        };
+        let record = FutureRecord::<(), _>::to(&site.name)
+            .partition(number % 3)
+            .timestamp(SystemClock::default().now().as_millis() - days * 86_400_000)
+            .headers(attributes.into_iter().fold(OwnedHeaders::new(), add));
+        producer.send(record.payload(&body), None).await.unwrap();
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_restored_database_gets_the_events_after_its_backup() {
+    let mut site: Site = Site::new(Broker::Kafka).await;
+    receive(&site, true, 30).await;
+    site.run(FORGET).await;
+    let backup = site.back_up();
+    receive(&site, true, 30).await;
+    site.switch_to(backup);
+    receive(&site, true, KEYS).await;
+    site.assert_whole().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_group_without_offsets_continues_at_its_position() {
+    let site: Site = Site::new(Broker::Kafka).await;
+    receive(&site, true, 30).await;
+    for from_beginning in [true, false] {
+        site.run(FORGET).await;
+        delete_group(&site).await;
+        site.send(10).await;
+        receive(&site, from_beginning, KEYS).await;
+        site.assert_whole().await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_backup_without_a_position_gets_what_its_inbox_would_remember() {
+    let mut site: Site = Site::new(Broker::Kafka).await;
+    let backups = [site.back_up(), site.back_up()];
+    put_directly(&site, 1, 8).await;
+    receive(&site, true, 30).await;
+    assert_eq!(site.effects().await.len(), 33);
+    let [first, second] = backups;
+    site.switch_to(first);
+    receive(&site, true, KEYS).await;
+    site.assert_whole().await;
+
+    site.switch_to(second);
+    receive(&site, false, KEYS).await;
+    assert_eq!(site.effects().await.len(), KEYS as usize);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_position_in_a_deleted_topic_skips_nothing_in_its_successor() {
+    let mut site: Site = Site::new(Broker::Kafka).await;
+    receive(&site, true, KEYS).await;
+    let backup = site.back_up();
+    recreate_topic(&site).await;
+    put_directly(&site, KEYS, 0).await;
+    let all = async |site: &Site| {
+        let member = site.member().await;
+        site.until_handled(-3 * KEYS..KEYS).await;
+        member.stop().await.unwrap();
+        assert_eq!(site.effects().await.len(), 4 * KEYS as usize);
+    };
+    all(&site).await;
+    site.switch_to(backup);
+    all(&site).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_operator_can_reset_the_offsets_in_both_directions() {
+    let site: Site = Site::new(Broker::Kafka).await;
+    let reset = |to: &str| {
+        let tool = "org.apache.kafka.tools.consumer.group.ConsumerGroupCommand";
+        let mut tool = relaybus_servers::kafka::java(tool).unwrap();
+        tool.args(["--bootstrap-server", &site.address, "--group", &site.name]);
+        tool.args(["--all-topics", "--reset-offsets", to, "--execute"]);
+        let output = tool.output().unwrap();
+        assert!(output.status.success(), "{output:?}");
+    };
+    receive(&site, true, KEYS).await;
+    site.send(KEYS).await;
+    reset("--to-latest");
+    receive(&site, true, KEYS).await;
+    receive(&site, true, KEYS).await;
+    let effects: Vec<i32> = site.effects().await;
+    assert!(
+        effects.iter().all(|number| number / KEYS != 1),
+        "{effects:?}"
+    );
+
+    site.run("DELETE FROM relaybus_events; DELETE FROM effects")
+        .await;
+    reset("--to-earliest");
+    receive(&site, true, KEYS).await;
+    site.assert_whole().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn records_that_retention_has_removed_unread_are_reported() {
+    let site: Site = Site::new(Broker::Kafka).await;
+    receive(&site, true, KEYS).await;
+    site.send(KEYS).await;
+    let mut all = TopicPartitionList::new();
+    all.add_partition_range(&site.name, 0, 2);
+    all.set_all_offsets(Offset::End).unwrap();
+    let (admin, options) = (kafka_admin(&site.address), AdminOptions::new());
+    admin.delete_records(&all, &options).await.unwrap();
+    let transport: Arc<dyn Transport> = site.transport();
+    let member = site.member_with(Arc::clone(&transport)).await;
+    site.deliver(KEYS).await;
+    let problem: String = transport.problem().unwrap();
+    assert!(
+        problem.contains("Kafka has removed the records"),
+        "{problem}"
+    );
+    assert!(transport.is_ready());
+    member.stop().await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_memory_store_continues_at_the_groups_offsets() {
+    let (site, calls) = (
+        Site::new(Broker::Kafka).await,
+        Arc::new(AtomicUsize::new(0)),
+    );
+    for round in 1..=2 {
+        let counted = Arc::clone(&calls);
+        let count = Handler::new("count", move |_: Envelope<Scanned>, _| {
+            counted.fetch_add(1, SeqCst);
+            async {}
+        });
+        let builder = RelayBus::builder(MemoryStore::new()).handler(count);
+        let member = start(
+            builder
+                .transport(site.transport())
+                .receive_from("wire", [&*site.name]),
+        )
+        .await;
+        site.send(KEYS).await;
+        let sent: usize = round * KEYS as usize;
+        until("the events are handled", async || {
+            calls.load(SeqCst) >= sent
+        })
+        .await;
+        member.until_idle().await.unwrap();
+        member.stop().await.unwrap();
+        assert_eq!(calls.load(SeqCst), sent);
+    }
+}
