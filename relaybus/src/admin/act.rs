@@ -11,10 +11,11 @@ use super::access::{Actor, Level};
 use super::action::{Action, Retired};
 use super::handle::Admin;
 use super::plan::Plan;
-use super::records::{ActionRecord, Changes, NOTHING, Progress, Stage};
+use super::records::{ActionRecord, Changes, NOTHING, Progress, Stage, hide_filter};
 use super::selection::BATCH;
 use crate::clock::Timestamp;
 use crate::error::{Error, Result};
+use crate::event::OrderingKey;
 use crate::handler_id::HandlerId;
 use crate::store::operate::{Change, Count, Delivery, Page, Pause, PauseTarget, Record, Step};
 use crate::store::{DeliveryId, DeliveryStatus, PurgeRequest};
@@ -113,8 +114,13 @@ impl Admin {
         mut progress: Progress,
         mut record: Option<Record>,
     ) -> Result<ActionRecord> {
-        if let Action::EraseKey { .. } = progress.action {
-            return Box::pin(self.erase(progress, record)).await;
+        if let Action::EraseKey { key, .. } = progress.action.clone() {
+            let plan: String = progress.plan.clone();
+            let result: Result<ActionRecord> = Box::pin(self.erase(progress, record)).await;
+            if let Err(error @ Error::Configuration { .. }) = &result {
+                self.note_stall(&key, &plan, error.to_string()).await?;
+            }
+            return result;
         }
         loop {
             if let Some(refusal) = self.refusal(&progress.action).await? {
@@ -149,18 +155,35 @@ impl Admin {
         }
     }
 
+    /// Records the cause of the error that has left an erasure unfinished, because nobody may be waiting for that error.
+    async fn note_stall(&self, key: &OrderingKey, plan: &str, error: String) -> Result {
+        let cause: &str = error.rsplit_once(": ").map_or(&error, |(cause, _)| cause);
+        for (record, mut progress) in self.unfinished_erasures(key).await? {
+            if progress.plan == plan {
+                progress.stall = Some((record.steps + 1, cause.to_owned()));
+                self.step(&progress, record.steps, Vec::new()).await?;
+            }
+        }
+        Ok(())
+    }
+
     pub(crate) async fn step(
         &self,
         progress: &Progress,
         steps_before: u32,
         changes: Changes,
     ) -> Result<Record> {
+        let mut progress: Progress = progress.clone();
+        let is_last: bool = progress.place.is_none() && progress.stage == Stage::None;
+        if is_last {
+            hide_filter(&mut progress.action);
+        }
         let step = Step {
             plan: progress.plan.clone(),
             steps_before,
-            body: ascii_json(progress),
+            body: ascii_json(&progress),
             changes,
-            is_last: progress.place.is_none() && progress.stage == Stage::None,
+            is_last,
             now: progress.updated_at,
         };
         self.store().step(&step).await
@@ -325,6 +348,7 @@ impl Progress {
             pass_began_at: None,
             adoption: None,
             erasure: None,
+            stall: None,
         }
     }
 

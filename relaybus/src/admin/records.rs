@@ -57,6 +57,10 @@ pub struct ActionRecord {
     #[doc(hidden)]
     #[serde(skip)]
     pub plan: String,
+    /// Not public API. Why an unfinished erasure waits for an operator to continue or abandon it.
+    #[doc(hidden)]
+    #[serde(skip)]
+    pub stall: Option<String>,
 }
 
 fn is_zero(number: &u64) -> bool {
@@ -110,7 +114,8 @@ impl std::fmt::Display for Trial {
 }
 
 /// The body of an audit log entry, with everything needed to continue the action. It contains no error messages
-/// or payloads, because its readers may have a lower access level than its writer. A message filter is hidden from them.
+/// or payloads, because its readers may have a lower access level than its writer. A message filter is hidden from them, and
+/// the last step removes it, because no erasure would find it.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct Progress {
@@ -164,6 +169,9 @@ pub(crate) struct Progress {
     pub(crate) adoption: Option<serde::de::IgnoredAny>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) erasure: Option<Erasure>,
+    /// The step at which an erasure began to wait for an operator, and the cause. Any later step outdates it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) stall: Option<(u32, String)>,
 }
 
 /// How far an action with several stages has come.
@@ -252,6 +260,7 @@ impl Progress {
             is_finished: record.is_finished,
             tried: self.tried,
             plan: self.plan,
+            stall: (self.stall).and_then(|(step, cause)| (step == record.steps).then_some(cause)),
         }
     }
 
@@ -363,6 +372,18 @@ impl Progress {
     }
 }
 
+/// Replaces a filter that quotes error messages.
+pub(super) fn hide_filter(action: &mut Action) {
+    let message: &mut Option<String> = match action {
+        Action::Requeue { selection, .. } | Action::Discard { selection } => &mut selection.message,
+        Action::RunRetries { selection, .. } | Action::GiveUpRetries { selection, .. } => {
+            &mut selection.message
+        }
+        _ => return,
+    };
+    *message = message.take().map(|_| HIDDEN.to_owned());
+}
+
 impl Admin {
     /// Returns up to `limit` entries of the audit log, newest first. If `before` is set, only actions with a lower
     /// number are returned. Entries that a newer version of relaybus wrote are skipped if this version cannot parse
@@ -417,17 +438,8 @@ impl Admin {
 
     /// A message filter is usually a part of an error message, which the lowest level may not read.
     fn for_level(&self, mut record: ActionRecord) -> ActionRecord {
-        let message: &mut Option<String> = match &mut record.action {
-            Action::Requeue { selection, .. } | Action::Discard { selection } => {
-                &mut selection.message
-            }
-            Action::RunRetries { selection, .. } | Action::GiveUpRetries { selection, .. } => {
-                &mut selection.message
-            }
-            _ => return record,
-        };
-        if self.level < Level::Read && message.is_some() {
-            *message = Some(HIDDEN.to_owned());
+        if self.level < Level::Read || record.is_finished {
+            hide_filter(&mut record.action);
         }
         record
     }
