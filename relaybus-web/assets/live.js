@@ -81,6 +81,10 @@
     p: () => root.classList.toggle("paused"),
   };
   addEventListener("click", (event) => event.target.closest("#pause") && keys.p());
+  // A plan does not include what is typed below it, so it cannot be confirmed until it is updated.
+  addEventListener("input", ({ target }) => {
+    if (target.closest("#update")) one("#confirm button")?.toggleAttribute("disabled", target.value !== target.defaultValue);
+  });
   addEventListener("keydown", (event) => {
     // Enter presses the button beside its field, instead of the form's first one.
     if (event.key === "Enter" && event.target.matches(".bulk .row input")) {

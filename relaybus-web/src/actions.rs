@@ -44,7 +44,8 @@ pub(crate) fn scans(action: &Action) -> bool {
     )
 }
 
-/// Does the same as [`act`], but returns the unfinished record of a scan that takes long. The scan continues.
+/// Does the same as [`act`], but returns the unfinished record of a scan that takes long, which continues, and of an
+/// erasure that waits for the operator.
 pub(crate) async fn act_for_page(
     request: &AuthorizedRequest,
     operation: Operation,
@@ -59,15 +60,17 @@ pub(crate) async fn act_for_page(
         return done.await;
     }
     loop {
-        if let Ok(result) = tokio::time::timeout(SCAN_WAIT, &mut done).await {
-            return result;
-        }
-        let recent: Vec<ActionRecord> = request.admin.actions(None, ROWS).await?;
-        let is_running = |record: &ActionRecord| !record.is_finished && record.action == action;
-        if let Some(record) = recent.into_iter().find(is_running) {
+        let error: Option<Error> = match tokio::time::timeout(SCAN_WAIT, &mut done).await {
+            Ok(Ok(record)) => return Ok(record),
+            ended => ended.ok().and_then(Result::err),
+        };
+        let mut recent = request.admin.actions(None, ROWS).await?.into_iter();
+        let own = recent.find(|record| !record.is_finished && record.action == action);
+        if let Some(record) = own.filter(|record| error.is_none() || record.stall.is_some()) {
             request.site.has_changed();
             return Ok(record);
         }
+        error.map_or(Ok(()), Err)?;
     }
 }
 

@@ -5,9 +5,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use axum::extract::{FromRequestParts, OriginalUri};
-use axum::http::StatusCode;
 use axum::http::header::WWW_AUTHENTICATE;
 use axum::http::request::Parts;
+use axum::http::{StatusCode, Uri};
 use axum::response::{IntoResponse, Response};
 use base64::prelude::{BASE64_URL_SAFE_NO_PAD, Engine};
 use relaybus::admin::{Actor, Admin, Deliveries, DeliveryId, DeliveryStatus, HandlerId, Level};
@@ -48,6 +48,8 @@ pub(crate) struct AuthorizedRequest {
     query: Vec<(String, String)>,
     /// The fields of a posted form. They are read like parameters, but links do not repeat them.
     pub(crate) form: Vec<(String, String)>,
+    /// The path and the query of the page that sent the request.
+    referer: Option<String>,
     pub(crate) theme: Option<&'static str>,
 }
 
@@ -89,6 +91,8 @@ impl FromRequestParts<Arc<Site>> for AuthorizedRequest {
             path: path.to_owned(),
             query: parameters(request.uri.query().unwrap_or_default()),
             form: Vec::new(),
+            referer: header(request, "referer")
+                .and_then(|from| Some(from.parse::<Uri>().ok()?.path_and_query()?.to_string())),
             theme: ["light", "dark"]
                 .into_iter()
                 .find(|theme| cookie(request, "relaybus-theme") == Some(theme)),
@@ -250,12 +254,33 @@ impl AuthorizedRequest {
         self.to("/delivery").with("id", id)
     }
 
-    /// The parameter `back`, if it is the address of one of the dashboard's pages.
+    /// The page on which the operator began an action. It is never a plan, because an earlier plan can be wider than the
+    /// one that the operator chose.
     pub(crate) fn back(&self) -> Option<&str> {
-        self.text("back").filter(|back| {
-            let is_ours = |path: &&str| back.split('?').next() == Some(&self.to(path).0);
-            PATHS.iter().any(is_ours) && back.bytes().all(|byte| byte.is_ascii_graphic())
-        })
+        self.text("back").filter(|back| self.is_way_back(back))
+    }
+
+    /// The same as [`Self::back`], or else the page that sent the request.
+    pub(crate) fn origin(&self) -> Option<&str> {
+        let referer = self.referer.as_deref();
+        self.back()
+            .or(referer.filter(|from| self.is_way_back(from)))
+    }
+
+    fn is_way_back(&self, address: &str) -> bool {
+        self.page_at(address).is_some_and(|path| path != "/plan")
+    }
+
+    /// The path of the dashboard's page that has this address.
+    pub(crate) fn page_at(&self, address: &str) -> Option<&'static str> {
+        let is_there = |path: &&str| address.split('?').next() == Some(&self.to(path).0);
+        let is_plain: bool = address.bytes().all(|byte| byte.is_ascii_graphic());
+        PATHS.into_iter().find(is_there).filter(|_| is_plain)
+    }
+
+    /// The address of another step of the same action, which keeps the way back.
+    pub(crate) fn onward(&self, path: &str) -> Link {
+        self.to(path).with("back", self.back().unwrap_or_default())
     }
 
     /// This page from its beginning, with one parameter changed; an empty one is left out.

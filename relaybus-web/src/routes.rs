@@ -3,8 +3,8 @@
 
 use std::sync::Arc;
 
-use axum::http::header::{CACHE_CONTROL, CONTENT_TYPE, ETAG, IF_NONE_MATCH, REFERER, SET_COOKIE};
-use axum::http::{HeaderMap, StatusCode, Uri};
+use axum::http::header::{CACHE_CONTROL, CONTENT_TYPE, ETAG, IF_NONE_MATCH, SET_COOKIE};
+use axum::http::{HeaderMap, StatusCode};
 use axum::middleware::from_fn;
 use axum::response::{Html, IntoResponse, Redirect, Response};
 use axum::routing::{any, get, post};
@@ -55,7 +55,7 @@ pub(crate) fn router<S: Clone + Send + Sync + 'static>(site: Site) -> Router<S> 
 /// same plan, which runs only once. An action that is too long for an address is posted.
 async fn plan(mut request: AuthorizedRequest, headers: HeaderMap, form: String) -> Response {
     request.form = parameters(&form);
-    if !request.may_act() || request.text("plan").or(request.text("continue")).is_some() {
+    if !request.may_act() || request.text("plan").is_some() {
         return page(request, headers).await;
     }
     let mut id = [0; 16];
@@ -67,13 +67,7 @@ async fn plan(mut request: AuthorizedRequest, headers: HeaderMap, form: String) 
             .into_response();
     }
     let mut link = request.but("plan", format!("{:032x}", u128::from_le_bytes(id)));
-    let referer = headers
-        .get(REFERER)
-        .and_then(|from| Uri::try_from(from.as_bytes()).ok());
-    if let (None, Some(from)) = (
-        request.text("back"),
-        referer.as_ref().and_then(Uri::path_and_query),
-    ) {
+    if let (None, Some(from)) = (request.text("back"), request.origin()) {
         link = link.with("back", from);
     }
     Redirect::temporary(&link.0).into_response()
@@ -85,7 +79,7 @@ async fn page(request: AuthorizedRequest, headers: HeaderMap) -> Response {
         None => (StatusCode::SERVICE_UNAVAILABLE, pages::unread()),
         Some(overview) => match pages::page(&request, overview).await {
             Ok(page) => (StatusCode::OK, page),
-            Err(error) => (status_of(&error), Page::failed(&error)),
+            Err(error) => (status_of(&error), Page::failed(&request, &error)),
         },
     };
     let html = frame(&request, &reading, page);
@@ -113,16 +107,12 @@ struct Confirmed {
 async fn act(request: AuthorizedRequest, Form(form): Form<Confirmed>) -> Response {
     match carry_out(&request, form).await {
         Ok(record) => {
-            let done = request.to("/actions").with("done", record.number);
-            Redirect::to(&done.with("back", request.back().unwrap_or_default()).0).into_response()
+            Redirect::to(&request.onward("/actions").with("done", record.number).0).into_response()
         }
         Err(error) => {
             let reading = request.site.overview().await;
-            (
-                status_of(&error),
-                Html(frame(&request, &reading, Page::failed(&error).still())),
-            )
-                .into_response()
+            let html: String = frame(&request, &reading, Page::failed(&request, &error).still());
+            (status_of(&error), Html(html)).into_response()
         }
     }
 }
@@ -140,7 +130,7 @@ async fn carry_out(request: &AuthorizedRequest, form: Confirmed) -> Result<Actio
     };
     if let Some(count) = to_type.filter(|count| input::count(&form.typed).ok() != Some(*count)) {
         return Err(Error::configuration(format!(
-            "nothing was deleted: go back and type `{count}` to confirm"
+            "nothing was deleted: start again, and type `{count}` to confirm"
         )));
     }
     actions::act_for_page(request, operation).await
@@ -153,8 +143,11 @@ async fn theme(request: AuthorizedRequest) -> impl IntoResponse {
         Some(_) => "",
     };
     let cookie = format!("relaybus-theme={next}; Path=/; Max-Age=31536000; HttpOnly; SameSite=Lax");
+    let here = request
+        .text("back")
+        .filter(|back| request.page_at(back).is_some());
     (
         [(SET_COOKIE, cookie)],
-        Redirect::to(request.back().unwrap_or(&request.to("/").0)),
+        Redirect::to(here.unwrap_or(&request.to("/").0)),
     )
 }

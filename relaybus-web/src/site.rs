@@ -1,10 +1,11 @@
 //! The state that all requests to one dashboard share: its settings and the cached overview.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 
 use relaybus::RelayBus;
-use relaybus::admin::{Admin, Level, Overview};
+use relaybus::admin::{Admin, HandlerId, Level, Overview};
+use tokio::sync::watch;
 
 use crate::access::Access;
 use crate::reading::{Reading, Shared};
@@ -29,7 +30,15 @@ pub(crate) struct Site {
     pub(crate) settings: Settings,
     pub(crate) access: Access,
     overview: Arc<Shared<Overview>>,
-    has_timers: Arc<AtomicBool>,
+    pub(crate) extras: watch::Sender<Extras>,
+}
+
+/// What every page needs apart from the overview. Both are read together.
+#[derive(Default)]
+pub(crate) struct Extras {
+    pub(crate) has_timers: bool,
+    /// The subscribed handlers that the overview lacks, because they have neither a worker nor a delivery.
+    pub(crate) idle_handlers: BTreeSet<HandlerId>,
 }
 
 impl Site {
@@ -38,33 +47,32 @@ impl Site {
             settings,
             access,
             overview: Arc::default(),
-            has_timers: Arc::default(),
+            extras: watch::Sender::default(),
         }
     }
 
     pub(crate) async fn overview(&self) -> Reading<Overview> {
         // Everybody gets it, so it has nothing that the lowest level may not see.
         let admin = self.settings.admin.clone().at_most(Level::Look);
-        let has_timers: Arc<AtomicBool> = self.has_timers.clone();
+        let extras: watch::Sender<Extras> = self.extras.clone();
         let read = async move {
             match admin.overview().await {
                 // Where tables are missing, this error says how to make them.
                 Err(error) => Err(admin.verify().await.err().unwrap_or(error)),
                 Ok(overview) => {
-                    // Only the menu depends on this query, so its failure must not hide the overview.
-                    if let Ok(page) = admin.timers(None, 1).await {
-                        has_timers.store(!page.items.is_empty(), Ordering::Relaxed);
-                    }
+                    // A failure of these queries must not hide the overview.
+                    let timers = admin.timers(None, 1).await;
+                    let subscribed = admin.subscriptions().await.into_iter().flatten();
+                    let is_idle = |id: &_| overview.handlers.iter().all(|v| v.queue.handler != *id);
+                    extras.send_replace(Extras {
+                        has_timers: timers.is_ok_and(|page| !page.items.is_empty()),
+                        idle_handlers: subscribed.map(|one| one.handler).filter(is_idle).collect(),
+                    });
                     Ok(overview)
                 }
             }
         };
         self.overview.read(read).await
-    }
-
-    /// Whether a timer was pending when the overview was last read.
-    pub(crate) fn has_timers(&self) -> bool {
-        self.has_timers.load(Ordering::Relaxed)
     }
 
     pub(crate) fn has_changed(&self) {

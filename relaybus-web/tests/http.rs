@@ -6,6 +6,8 @@
 mod incidents;
 #[path = "http/operators.rs"]
 mod operators;
+#[path = "http/plans.rs"]
+mod plans;
 #[path = "http/rate_limits.rs"]
 mod rate_limits;
 #[path = "http/recurring.rs"]
@@ -202,7 +204,7 @@ async fn unauthorized_admin_actions_are_rejected() {
         assert_eq!(done.2["location"], "/ops/actions?done=1");
     }
     assert!(page(router, "").await.contains("is paused"));
-    assert!(page(router, "/plan?continue=1").await.contains("by maria"));
+    assert!(page(router, "/plan?continue=1").await.contains("Paused"));
     let misspelt = PAUSE.replace('}', r#","Key":"k"}"#);
     let refused = ask(router, "/api/v1/plan", &[TOKEN, JSON], &misspelt).await;
     assert_eq!(refused.0, 422);

@@ -180,7 +180,11 @@ async function interrupted() {
   assert.deepEqual(await page.evaluate(async () => (await axe.run({ preload: false })).violations), []);
   await follow("Abandon");
   assert.match(await page.locator("#done").innerText(), /500 discarded; the rest was skipped/);
+  await follow("Actions");
   await follow("Continue…");
+  await follow("Go back");
+  assert.equal(page.url(), `${base}/actions`);
+  await page.goBack();
   const wrong = await page.evaluate(async (to) => (await fetch(to, { method: "POST", body: new URLSearchParams("continued=2&typed=1") })).status, `${base}/act`);
   assert.equal(wrong, 400);
   await enter("typed", "620");
@@ -198,7 +202,7 @@ async function live() {
   await page.keyboard.type("jjk");
   assert.equal(await page.evaluate(() => document.activeElement.tagName), "SUMMARY");
   await page.getByLabel("All 120", { exact: true }).check();
-  await page.getByLabel("Reason", { exact: true }).fill("half a sen");
+  await page.getByLabel("Find", { exact: true }).fill("half a sen");
 
   // Another port on this host is the hardest cross-origin case, because the browser still sends the cookie.
   const other = await context.newPage();
@@ -282,7 +286,133 @@ async function repeat() {
   assert.match(await shown(), /This plan has run[^]*10 requeued/);
   assert.equal(await page.locator("[name=plan]").count(), 0);
   await follow("Make a new plan");
-  assert.match(await shown(), /The first 10 of/);
+  assert.match(await shown(), /The oldest 10 of/);
+}
+
+const control = (text) => page.locator("main :is(a, button):visible").filter({ hasText: new RegExp(`^${text}`) });
+const press = (text) => click(control(text));
+const command = () => page.locator(".cli code").innerText();
+
+// Each step is the text of a button, or the name of a field with the text to enter.
+async function take(step) {
+  if (typeof step === "string") return press(step);
+  await page.locator(`main input[name=${step[0]}]`).fill(step[1]);
+  await Promise.all([page.waitForNavigation(), page.keyboard.press("Enter")]);
+}
+
+// Takes the steps from the page at `path`, each of which leads to a plan. Leaves every plan in every way, and confirms the last.
+async function leaveAndConfirm(path, steps, outcome) {
+  const start = base + path;
+  await page.goto(start);
+  for (let looks = 0; typeof steps[0] === "string" && !(await control(steps[0]).count()); looks++) {
+    assert(looks < 60, `${path} has no "${steps[0]}"`);
+    await page.waitForTimeout(500);
+    await page.reload();
+  }
+  // Times that are relative to the present move with each plan.
+  const planned = async () => (await command()).replace(/\d{4}-\S+/g, "");
+  for (const step of steps) {
+    await take(step);
+    const plan = await planned();
+    assert.match(await shown(), /Nothing has changed yet/, `${step}`);
+    await press("(Cancel|Keep timer|Go back)$");
+    assert.equal(page.url(), start, plan);
+    await page.goBack();
+    assert.equal(await planned(), plan);
+  }
+  if (!outcome) return;
+  const typed = page.locator("[name=typed]");
+  if (await typed.count()) await typed.fill((await typed.getAttribute("pattern")).split("|")[0]);
+  await confirm(outcome);
+  await page.goBack();
+  assert.match(await shown(), /This plan has run/);
+  await press("Go back");
+  assert.equal(page.url(), start);
+  await page.goBack();
+  await page.goForward();
+  assert.equal(await page.locator("#failure").count(), 0, await shown());
+}
+
+async function waysBack() {
+  const delivery = (number) => `/delivery?id=crm.sync%230193d2b${number}-1c40-7c3a-9f55-2a41c0e7d8b1`;
+  const retries = "/deliveries?status=retrying&handler=crm.sync";
+  await page.goto(`${base}/deliveries?handler=search.reindex`);
+  const stranded = (await page.locator("tbody a.name").first().evaluate((link) => link.href)).slice(base.length);
+  for (const way of [
+    [delivery(1), ["Run now…"], /due now/],
+    ["/dead", ["Requeue…"], /10 requeued/],
+    [retries, ["Run all now…"], /1 retry brought forward/],
+    [stranded, ["Give up…", "Also let later"], /now a dead letter/],
+    [retries, ["Give up all…", "Also let later"], /1 dead-lettered/],
+    ["/handlers?id=crm.sync", ["Pause…"], /Paused/],
+    ["", ["Resume…"], /Resumed/],
+    [delivery(5), ["Deliver again…"], /was created/],
+    [delivery(6), [["to", "billing.invoice"]], /was created/],
+    ["", ["Hand over…"], /18 handed over/],
+    ["/handlers?id=legacy.export", ["Backfill…", "Skip the past"]],
+    ["/handlers?id=legacy.export", ["Backfill…", ["since", "7d"]], /added/],
+    ["/subscriptions", ["Unsubscribe…", "Also discard", "Keep the deliveries"], /1 subscription removed/],
+    ["/actions", [["completed", "7d"]], /Nothing changed/],
+    ["/timers", ["Cancel timer…"], /timer is cancelled/],
+    ["/timeline?key=account-7", ["Cancel timer…"], /timer is cancelled/],
+    ["/timeline?key=account-7", ["Erase the key", ["type", "trial.endng.v1"]], /0 events erased/],
+    ["/timeline?key=account-7", ["Erase the key", ["type", "trial.ending.v1"], "Also delete"], /1 timer cancelled/],
+    ["/dead?handler=billing.invoice", ["Discard all…"], /discarded/],
+    ["/workers", ["End session…"], /has ended/],
+  ]) await leaveAndConfirm(...way);
+  assert.deepEqual(complaints, []);
+}
+
+// `hostile` is a plan to erase the key `account-7`, which has gained a fourth timer since.
+async function outgrown() {
+  await page.goto(`${base}/timeline?key=account-7`);
+  await page.getByLabel("Ordering key").fill("account-8");
+  await screenshot("timeline");
+  await press("Erase the key account-7…");
+  await screenshot("erasure-refused");
+  await press("Also delete unfinished work…");
+  const [field, erase] = [page.getByLabel("Only these event types"), page.getByRole("button", { name: "Erase" })];
+  await field.fill("trial.endng.v1");
+  assert(await erase.isDisabled());
+  await press("Update the plan");
+  assert.match(await command(), /--type trial\.endng\.v1/);
+  await page.goBack();
+  assert.equal(await field.inputValue(), "");
+  await page.goForward();
+  await take(["type", ""]);
+  assert.equal(await command(), "relaybus erase --discard account-7");
+
+  await page.locator("[name=plan]").evaluate((input, plan) => (input.value = plan), Buffer.from(hostile).toString("base64url"));
+  await click(erase);
+  while ((await shown()).includes("in progress")) await page.reload();
+  await screenshot("erasure-stopped");
+  assert.match(await page.locator("#done").innerText(), /stopped[^]*more to delete than its plan showed \(4 timers[^]*Abandon/);
+  await press("Continue$");
+  while ((await shown()).includes("in progress")) await page.reload();
+  assert.match(await page.locator("#done").innerText(), /4 timers cancelled/);
+  await press("Go back");
+  assert.equal(page.url(), `${base}/timeline?key=account-7`);
+  assert.deepEqual(complaints, []);
+}
+
+async function viewOnly() {
+  const menu = await page.locator(".nav a").evaluateAll((all) => all.map((link) => link.href));
+  const others = ["/timeline?key=account-7", "/timeline?key=customer-8841", "/delivery?id=crm.sync%230193d2b1", "/handlers?id=crm.sync",
+    "/handlers?id=legacy.export", "/handlers?id=search.reindex", DEAD_LIST, "/find?q=customer-8841", "/actions?done=1"];
+  assert(menu.includes(`${base}/timers`));
+  for (const address of [...menu, ...others.map((path) => base + path)]) {
+    const answer = await page.goto(address);
+    assert.equal(answer.status(), 200, address);
+    const source = await answer.text();
+    for (const never of [secret, "ada@example.org", "/plan", "/act\"", "/act?"]) assert(!source.includes(never), `${never} in ${address}`);
+    assert.match(source, /view-only access/);
+  }
+  await follow("Timers");
+  await press("account-7");
+  assert.match(await shown(), /trial:a[^]*trial:c/);
+  assert.equal((await page.goto(`${base}/plan?dead=0s`)).status(), 403);
+  await press("Go back");
+  assert.equal(page.url(), base);
 }
 
 async function fields() {
@@ -291,7 +421,7 @@ async function fields() {
   await enter("first", "3");
   // Without JavaScript, Enter presses the form's first button, which filters the list.
   if (scripts === "off") await follow("Requeue all…");
-  assert.match(await shown(), /The first 3 of 120[^]*contain “503”/);
+  assert.match(await shown(), /The oldest 3 of 120[^]*contain “503”/);
 
   await page.goto(list);
   await screenshot("fields");
@@ -304,7 +434,7 @@ async function fields() {
   assert.match(await page.title(), /^Deliveries/);
 
   await page.goto(`${base}/dead`);
-  assert(await page.getByLabel("First 10").isChecked());
+  assert(await page.getByLabel("Oldest 10").isChecked());
   await follow("Discard all…");
   assert.match(await page.locator(".confirm h2").innerText(), /^120 dead letters/);
 
@@ -314,7 +444,7 @@ async function fields() {
   await follow("Filter");
   await click(page.locator("a.pill", { hasText: "since" }));
   assert.equal(new URL(page.url()).searchParams.get("since") ?? "", "");
-  await page.getByLabel("Only the first").fill("3");
+  await page.getByLabel("Only the oldest").fill("3");
   await follow("Discard all…");
   assert.match(await page.locator("#failure").innerText(), /cannot be limited/);
 }
@@ -327,7 +457,7 @@ async function plans() {
   assert.match(await shown(), /Of the first 10/);
   await page.goto(`${base}/dead?handler=twin.a`);
   assert.doesNotMatch(await shown(), /Of the first 10/);
-  assert(await page.getByLabel("First 10").isChecked());
+  assert(await page.getByLabel("Oldest 10").isChecked());
 
   await follow("Discard all…");
   await post({ do: "requeue", selection: { handler: "twin.a" }, first: 15 });
@@ -360,7 +490,7 @@ async function erasure() {
   await page.goto(`${base}/timeline`);
   await enter("key", "acme");
   assert.match(await shown(), /trial:acme[^]*alerts[^]*the account is closed/);
-  await follow("Erase…");
+  await follow("Erase the key acme…");
   assert.match(await shown(), /unfinished work/);
   assert.equal(await page.locator("[name=plan]").count(), 0);
   await follow("Also delete unfinished work…");
@@ -484,7 +614,7 @@ async function longKey() {
 }
 
 try {
-  await { mend, look, interrupted, live, expired, unordered, repeat, fields, plans, erasure, links, selection, stale, signedIn, parked, longKey }[play]();
+  await { mend, look, interrupted, live, expired, unordered, repeat, fields, plans, erasure, links, selection, stale, signedIn, parked, longKey, waysBack, outgrown, viewOnly }[play]();
 } finally {
   await browser.close();
 }

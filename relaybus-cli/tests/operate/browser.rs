@@ -6,10 +6,12 @@ use std::process::Command;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use relaybus::admin::{Actor, Level};
 use relaybus::recurring::{Recurring, cron};
 use relaybus::{Envelope, Error, Event, Handler, OnDead, RelayBus};
 use relaybus_servers::{Process, run, tools};
 use relaybus_stores::SqliteStore;
+use relaybus_web::Dashboard;
 use serde::{Deserialize, Serialize};
 
 use crate::incident_drill::{Evening, HOSTILE, SECRET, installed, until};
@@ -25,7 +27,13 @@ pub(crate) fn browse(evening: &Evening, play: &str, scripts: &str) {
 }
 
 /// Runs a play on the dashboard of the CLI `web`. The play can use `text`.
-pub(crate) fn browse_with(mut web: Command, folder: &Path, [play, scripts, text]: [&str; 3]) {
+pub(crate) fn browse_with(mut web: Command, folder: &Path, play: [&str; 3]) {
+    web.args(["web", "--listen", "127.0.0.1:0", "--hide", "email"]);
+    let mut web = Process::start(web, folder).unwrap();
+    browse_at(&web.wait_for_link().unwrap(), play);
+}
+
+fn browse_at(link: &str, [play, scripts, text]: [&str; 3]) {
     let packages = tools::once(&PACKAGES.join("-"), |folder| {
         std::fs::create_dir(folder)?;
         let arguments = ["install", "--ignore-scripts", "--no-audit", "--prefix"];
@@ -34,14 +42,12 @@ pub(crate) fn browse_with(mut web: Command, folder: &Path, [play, scripts, text]
             .arg(folder)
             .args(PACKAGES))
     });
-    web.args(["web", "--listen", "127.0.0.1:0", "--hide", "email"]);
-    let mut web = Process::start(web, folder).unwrap();
     let mut node = Command::new(tools::required("node", "Node.js 26").unwrap());
     node.arg(concat!(
         env!("CARGO_MANIFEST_DIR"),
         "/tests/operate/browser.mjs"
     ))
-    .args([play, scripts, &web.wait_for_link().unwrap(), text, SECRET])
+    .args([play, scripts, link, text, SECRET])
     .env("NODE_PATH", packages.unwrap().join("node_modules"))
     .env("CHROMIUM", installed(CHROMIUM, CHROMIUM));
     run(&mut node).unwrap_or_else(|error| panic!("{error}"));
@@ -139,6 +145,50 @@ fn going_back_to_a_confirmed_plan_does_not_repeat_it() {
             .count(),
         1
     );
+}
+
+/// The key `account-7` has three timers.
+fn evening_with_timers() -> Evening {
+    let evening = Evening::on_sqlite();
+    evening.sh(0, "relaybus setup --timers");
+    let timers = [("trial:a", "1d"), ("trial:b", "2d"), ("trial:c", "3d")];
+    crate::timers::set(&evening, "orders.db", &timers);
+    evening
+}
+
+#[test]
+fn every_kind_of_plan_leads_back_to_the_page_on_which_it_began() {
+    let evening = evening_with_timers();
+    subscribe(&evening, "legacy.export", &["product.changed.v1"]);
+    browse(&evening, "waysBack", "on");
+}
+
+#[test]
+fn an_erasure_covers_what_its_plan_shows_and_asks_before_it_deletes_more() {
+    let evening = evening_with_timers();
+    let outgrow = "relaybus erase account-7 --discard --dry-run --json";
+    let plan: String = evening.sh(0, outgrow);
+    crate::timers::set(&evening, "orders.db", &[("trial:d", "4d")]);
+    let cli: Command = evening.command(env!("CARGO_BIN_EXE_relaybus"));
+    browse_with(cli, evening.folder.path(), ["outgrown", "on", &plan]);
+    assert_eq!(evening.sh(0, "relaybus timers"), "No pending timers.\n");
+}
+
+/// The CLI has no option for this level, so the test embeds the dashboard.
+#[test]
+fn a_view_only_user_sees_no_payload_and_no_action() {
+    let evening = evening_with_timers();
+    subscribe(&evening, "legacy.export", &["product.changed.v1"]);
+    evening.bury_more(500);
+    evening.interrupt_a_discard();
+    let store = SqliteStore::builder(evening.folder.path().join("orders.db")).timers(true);
+    let admin = relaybus::admin::Admin::over(evening.runtime.block_on(store.build()).unwrap());
+    let listen = Dashboard::new(admin.at_most(Level::Look))
+        .listen_locally(([127, 0, 0, 1], 0).into(), Actor::new("guest"));
+    let server = evening.runtime.block_on(listen).unwrap();
+    let link: String = server.link().to_owned();
+    evening.runtime.spawn(server.run());
+    browse_at(&link, ["viewOnly", "on", ""]);
 }
 
 #[test]

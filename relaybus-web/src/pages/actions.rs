@@ -10,10 +10,10 @@ use relaybus::clock::Timestamp;
 
 use super::subscriptions::plan_options;
 use crate::actions;
-use crate::request::{AuthorizedRequest, ROWS, packed, unpacked};
+use crate::request::{AuthorizedRequest, ROWS, key_parameter, packed, unpacked};
 use crate::view::frame::Page;
 use crate::view::icons;
-use crate::view::parts::{Mood, card, more, prose, short, state, without_middle};
+use crate::view::parts::{Mood, card, more, naming_buttons, prose, short, state, without_middle};
 use crate::view::tables::table;
 
 /// An unfinished action counts as interrupted after this long without progress, as it does on the overview.
@@ -24,10 +24,13 @@ const MAX_ACTIONS_SEARCHED: usize = 100;
 const MAX_LINE_CHARS: usize = 300;
 
 pub(super) async fn plan(request: &AuthorizedRequest) -> Result<Page> {
-    if let Some(number) = request.value("continue")? {
-        return go_on(request, number).await;
-    }
     actions::admit(request)?;
+    if let Some(number) = request.value("continue")? {
+        let record: ActionRecord = request.admin.action(number).await?;
+        let body: Markup = outcome(request, &record, request.admin.now().await?, html! {}).await?;
+        let command: String = format!("relaybus actions continue {number}");
+        return Ok(Page::new("Continue?", command, body).still());
+    }
     let id: String = request.needed("plan")?;
     let recent: Vec<ActionRecord> = request.admin.actions(None, MAX_ACTIONS_SEARCHED).await?;
     if let Some(record) = recent.iter().find(|record| record.plan == id) {
@@ -37,16 +40,20 @@ pub(super) async fn plan(request: &AuthorizedRequest) -> Result<Page> {
     plan.id = id;
     let verb = plan.action.verb();
     // "Cancel" beside "Cancel timer" would be ambiguous.
-    let (back, decline) = match plan.action {
-        Action::CancelTimer { .. } => ("/timers", "Keep timer"),
-        _ => ("/", "Cancel"),
+    let decline: &str = match plan.action {
+        Action::CancelTimer { .. } => "Keep timer",
+        _ => "Cancel",
     };
-    let back: String = request
-        .back()
-        .map_or_else(|| request.to(back).0, str::to_owned);
+    // The list of dead letters has the newest first.
+    if let (Action::Requeue { .. }, Some(rest)) =
+        (&plan.action, plan.summary.strip_prefix("The first"))
+    {
+        plan.summary = format!("The oldest{rest}");
+    }
+    let back: String = way_back(request, &plan.action);
     let form = html! {
-        form.body method="post" action=(request.to("/act").with("back", request.back().unwrap_or_default())) {
-            @for warning in &plan.warnings { p.warning { (prose(warning)) "." } }
+        form.body id="confirm" method="post" action=(request.onward("/act")) {
+            @for warning in &plan.warnings { p.warning { (prose(&naming_buttons(warning))) "." } }
             @if let Action::Discard { .. } = &plan.action {
                 p { "Downloads from the dashboard are redacted. For a complete copy, first run:" }
                 p.quote { (plan.action.command().replacen("dead discard", "dead save", 1)) " --unhidden > dead.jsonl" }
@@ -55,9 +62,9 @@ pub(super) async fn plan(request: &AuthorizedRequest) -> Result<Page> {
                 @if !matches!(plan.action, Action::EraseKey { .. }) { p { "There is nothing to do." } }
                 div.row { a.btn href=(back) { "Go back" } }
             } @else {
-                @if !plan.notes.is_empty() { ul.promise { @for note in &plan.notes { li { (icons::CHECK) (without_middle(note, MAX_LINE_CHARS)) } } } }
+                @if !plan.notes.is_empty() { ul.promise { @for note in &plan.notes { li { (icons::CHECK) (without_middle(&naming_buttons(note), MAX_LINE_CHARS)) } } } }
                 input type="hidden" name="plan" value=(packed(&plan));
-                label.field { "Reason" input name="reason" maxlength="500" value=[request.text("reason")]; }
+                label.field { "Reason" input name="reason" maxlength="500"; }
                 (typed(plan.number_to_type()))
                 div.row { button.btn.main { (verb) } a.btn href=(back) { (decline) } }
             }
@@ -68,6 +75,19 @@ pub(super) async fn plan(request: &AuthorizedRequest) -> Result<Page> {
     Ok(Page::new(format!("{verb}?"), plan.action.command(), body)
         .lead(html! { "Nothing has changed yet." })
         .still())
+}
+
+/// The page on which the operator began `action`, or else one that offers it.
+fn way_back(request: &AuthorizedRequest, action: &Action) -> String {
+    let home = match action {
+        Action::CancelTimer { .. } => request.to("/timers"),
+        Action::EraseKey { key, .. } => {
+            let (name, value) = key_parameter(Some(key), None);
+            request.to("/timeline").with(name, value)
+        }
+        _ => request.to("/"),
+    };
+    request.back().map_or(home.0, str::to_owned)
 }
 
 async fn has_run(request: &AuthorizedRequest, record: &ActionRecord) -> Result<Page> {
@@ -99,15 +119,25 @@ async fn outcome(
         | (_, [delivery]) => Some(delivery),
         _ => None,
     };
-    let links = html! {
-        @if let Some(id) = delivery { a.btn href=(request.to_delivery(id)) { "Open delivery" } }
-        @if let Some(back) = request.back() { a.btn href=(back) { "Go back" } }
-        (more)
-    };
     Ok(html! {
         div.card.body id="done" {
-            h2 { (record.outcome) } (scan_progress(record, now)) (trial)
-            @if !links.0.is_empty() { div.row.after { (links) } }
+            h2 { (naming_buttons(&record.outcome)) } (scan_progress(record, now)) (trial)
+            @if !record.is_finished && request.may_act() {
+                form method="post" action=(request.onward("/act")) {
+                    p.quote { "Started by " (record.actor) ": " (short(record.action.command(), 1_000)) }
+                    @if record.left_to_delete > 0 { p.warning { "Left to delete permanently: " (record.left_to_delete) "." } }
+                    (typed(record.number_to_type()))
+                    div.row.after {
+                        button.btn.main name="continued" value=(record.number) { "Continue" }
+                        button.btn name="abandoned" value=(record.number) formnovalidate { "Abandon the rest" }
+                    }
+                }
+            }
+            div.row.after {
+                @if let Some(id) = delivery { a.btn href=(request.to_delivery(id)) { "Open delivery" } }
+                a.btn href=(way_back(request, &record.action)) { "Go back" }
+                (more)
+            }
         }
     })
 }
@@ -120,34 +150,10 @@ fn typed(count: Option<u64>) -> Markup {
     }
 }
 
-async fn go_on(request: &AuthorizedRequest, number: u64) -> Result<Page> {
-    let record = request.admin.action(number).await?;
-    let body = html! {
-        form.card.body.confirm method="post" action=(request.to("/act")) {
-            p.quote { (record.action.command()) }
-            p { "Started by " (record.actor) ". " (record.outcome) "." }
-            @if record.left_to_delete > 0 { p.warning { "Left to delete permanently: " (record.left_to_delete) "." } }
-            @if !record.is_finished {
-                (typed(record.number_to_type()))
-                div.row {
-                    button.btn.main name="continued" value=(number) { "Continue" }
-                    button.btn name="abandoned" value=(number) formnovalidate { "Abandon the rest" }
-                }
-            }
-        }
-    };
-    Ok(Page::new(
-        "Continue?",
-        format!("relaybus actions continue {number}"),
-        body,
-    )
-    .still())
-}
-
 /// A whole action from a link, or one that the fields of a form make.
 async fn asked_for(request: &AuthorizedRequest) -> Result<Action> {
     if let Some(action) = request.text("action") {
-        super::bulk::narrow(request, unpacked("action", action)?)
+        super::bulk::narrow(request, unpacked("action", action)?).await
     } else if let Some(event) = request.text("event") {
         Ok(Action::Deliver {
             delivery: DeliveryId::new(to(request)?, unpacked("event", event)?),
@@ -183,8 +189,10 @@ fn to(request: &AuthorizedRequest) -> Result<HandlerId> {
 pub(super) async fn record(request: &AuthorizedRequest, overview: &Overview) -> Result<Page> {
     let (now, done) = (overview.read_at, request.value::<u64>("done")?);
     let actions = request.admin.actions(request.value("after")?, ROWS).await?;
-    let done: Markup = match actions.iter().find(|record| Some(record.number) == done) {
-        Some(record) => outcome(request, record, now, html! {}).await?,
+    let done: Markup = match done {
+        Some(number) => {
+            outcome(request, &request.admin.action(number).await?, now, html! {}).await?
+        }
         None => html! {},
     };
     let rows = actions.iter().map(|record| {
@@ -194,14 +202,7 @@ pub(super) async fn record(request: &AuthorizedRequest, overview: &Overview) -> 
                 b { (record.actor) } @if !record.reason.is_empty() { ": " bdi { (record.reason) } }
                 div.mono.muted { (short(record.action.command(), 1_000)) }
             },
-            html! {
-                (record.outcome)
-                (scan_progress(record, now))
-                @if let Some(name) = &record.continued_by { div.muted { "continued by " (name) } }
-                @if !record.is_finished && request.may_act() {
-                    " " a.btn.small href=(request.to("/plan").with("continue", record.number)) { "Continue…" }
-                }
-            },
+            progress_of(request, record, now),
         ]
     });
     let columns = [
@@ -221,10 +222,29 @@ pub(super) async fn record(request: &AuthorizedRequest, overview: &Overview) -> 
         .lead(html! { "The audit log: who ran each admin action, and why." }))
 }
 
-/// Shows whether an unfinished scan still makes progress. Its outcome has the counts.
+/// How far an action has come, with a link to continue it if it is unfinished.
+pub(super) fn progress_of(
+    request: &AuthorizedRequest,
+    record: &ActionRecord,
+    now: Timestamp,
+) -> Markup {
+    html! {
+        (naming_buttons(&record.outcome))
+        (scan_progress(record, now))
+        @if let Some(name) = &record.continued_by { div.muted { "continued by " (name) } }
+        @if !record.is_finished && request.may_act() {
+            " " a.btn.small href=(request.onward("/plan").with("continue", record.number)) { "Continue…" }
+        }
+    }
+}
+
+/// Shows whether an unfinished scan still makes progress, or why it has stopped. Its outcome has the counts.
 fn scan_progress(record: &ActionRecord, now: Timestamp) -> Markup {
     if record.is_finished || !actions::scans(&record.action) {
         return html! {};
+    }
+    if let Some(cause) = &record.stall {
+        return html! { p { (state(Mood::Troubled, "stopped")) " " (prose(cause)) "." } };
     }
     let label: Markup = if now.since(record.updated_at) < INTERRUPTED_AFTER {
         state(Mood::Waiting, "in progress")

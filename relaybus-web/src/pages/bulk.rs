@@ -3,6 +3,7 @@
 use maud::{Markup, html};
 use relaybus::admin::{Action, DeadLetters, Deliveries, DeliveryStatus, Retries};
 use relaybus::clock::Timestamp;
+use relaybus::event::EventType;
 use relaybus::{Error, Result};
 
 use crate::input;
@@ -57,7 +58,7 @@ pub(super) fn card_for(request: &AuthorizedRequest, query: &Deliveries, now: Tim
             button.btn formaction=(request.to("/deliveries")) { "Filter" }
             @if !query.retrying { button.btn.plain formaction=(request.to("/save")) { "Save as JSON lines, redacted" } }
             div.row {
-                label.field { "Only the first" input name="first" size="4" inputmode="numeric" placeholder="all" value=[request.text("first")]; }
+                label.field { "Only the " (if query.retrying { "first" } else { "oldest" }) input name="first" size="4" inputmode="numeric" placeholder="all" value=[request.text("first")]; }
                 label.field { "Spread over" input name="spread" size="9" placeholder="all at once" value=[request.text("spread")]; }
                 button.btn.main name="action" value=(gentle) formmethod=[method] { @if query.retrying { "Run all now…" } @else { "Requeue all…" } }
                 button.btn.danger name="action" value=(drastic) formmethod=[method] { (verb) " all…" }
@@ -92,8 +93,8 @@ fn filters(
         .filter_map(|(name, value)| Some((name, value?)))
 }
 
-/// Applies the fields of these forms to an action.
-pub(super) fn narrow(request: &AuthorizedRequest, mut action: Action) -> Result<Action> {
+/// Applies the fields of these forms, and of those on a plan, to an action.
+pub(super) async fn narrow(request: &AuthorizedRequest, mut action: Action) -> Result<Action> {
     if let Some(text) = request.text("message") {
         match &mut action {
             Action::Requeue { selection, .. } | Action::Discard { selection } => {
@@ -105,13 +106,21 @@ pub(super) fn narrow(request: &AuthorizedRequest, mut action: Action) -> Result<
             _ => {}
         }
     }
-    if let Action::EraseKey { types, .. } = &mut action {
-        types.extend(
-            request
+    match (&mut action, request.text("update")) {
+        (Action::Backfill { since, .. }, Some(_)) => {
+            *since = request.since(request.admin.now().await?)?
+        }
+        (Action::EraseKey { types, .. }, Some(_)) => {
+            // A stray comma is an error, because no type at all would mean every type.
+            let names = request
                 .text("type")
-                .map(|name| relaybus::event::EventType::new(name.trim()))
-                .transpose()?,
-        );
+                .into_iter()
+                .flat_map(|all| all.split(','));
+            *types = names
+                .map(|name| EventType::new(name.trim()))
+                .collect::<Result<_>>()?;
+        }
+        _ => {}
     }
     let first: Option<u64> = request.text("first").map(input::count).transpose()?;
     let spread = request.duration("spread")?;
@@ -120,7 +129,7 @@ pub(super) fn narrow(request: &AuthorizedRequest, mut action: Action) -> Result<
         && !matches!(action, Action::Requeue { .. } | Action::RunRetries { .. })
     {
         return Err(Error::configuration(format!(
-            "“{}” cannot be limited to the first deliveries or spread over time: go back and choose all deliveries, without a delay",
+            "“{}” cannot be limited to some deliveries or spread over time: go back and choose all deliveries, without a delay",
             action.verb()
         )));
     }

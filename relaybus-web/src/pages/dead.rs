@@ -185,7 +185,7 @@ fn form(
         form.act id={ (id) "-form" } action=(request.to("/plan")) {
             h2 { "Retry these dead letters" }
             div { (tried) }
-            label.choice { input type="radio" name="first" value="10" checked[tries]; span { "First 10, as a test" } }
+            label.choice { input type="radio" name="first" value="10" checked[tries]; span { "Oldest 10, as a test" } }
             label.choice { input type="radio" name="first" value="" checked[!tries]; span { "All " (kind.count) } }
             label.field {
                 "Spread over"
@@ -195,7 +195,6 @@ fn form(
                     }
                 }
             }
-            label.field { "Reason" input name="reason" maxlength="500"; }
             ul.promise {
                 li { (icons::CHECK) "Deliveries dead-lettered after " (time(until, now)) " are not included." }
                 li { (icons::CHECK) "Events with the same key run in order." }

@@ -6,12 +6,13 @@ use maud::{Markup, html};
 use relaybus::Result;
 use relaybus::admin::words::{number, shell_word, time};
 use relaybus::admin::{
-    Action, DeadLetters, DeliveryId, DeliveryStatus, HandlerId, HeldKey, NeedKind, Overview,
-    PauseTarget, Worker, WorkerState,
+    Action, Count, DeadLetters, DeliveryId, DeliveryStatus, EventView, HandlerId, HeldKey,
+    NeedKind, Overview, PauseTarget, Worker, WorkerState,
 };
 use relaybus::clock::Timestamp;
+use relaybus::event::OrderingKey;
 
-use crate::request::{AuthorizedRequest, KEY_OF, ROWS, SCAN_TIMEOUT};
+use crate::request::{AuthorizedRequest, KEY_OF, ROWS, SCAN_TIMEOUT, key_parameter};
 use crate::view::frame::Page;
 use crate::view::parts::{
     Mood, button, card, choice, key_link, more, needs, or_dash, pills, short, slots, state,
@@ -95,9 +96,16 @@ pub(super) async fn deliveries(request: &AuthorizedRequest) -> Result<Page> {
         };
         command.extend(value.map(|value| format!(" --{name}={}", shell_word(value))));
     }
-    Ok(Page::new("Deliveries", command, body).lead(cell(
-        "Grouped by handler, with the earliest due time first.",
-    )))
+    let order: &str = if query.status == Some(DeliveryStatus::Dead)
+        || query.error.is_some() && !query.retrying
+    {
+        "Grouped by handler and error group, with the newest dead letter first."
+    } else if query.key.is_some() {
+        "Grouped by handler, in the order in which they run."
+    } else {
+        "Grouped by handler, with the earliest due time first. Deliveries that wait behind their key may come last."
+    };
+    Ok(Page::new("Deliveries", command, body).lead(cell(order)))
 }
 
 pub(super) async fn keys(request: &AuthorizedRequest, overview: &Overview) -> Result<Page> {
@@ -119,13 +127,15 @@ pub(super) async fn keys(request: &AuthorizedRequest, overview: &Overview) -> Re
     ];
     let rows = page.items.iter().map(|held| {
         let (first, (cause, remedy)) = (&held.first, cause(held, overview.read_at));
+        // A pause holds the key's first delivery too.
+        let waiting = held.behind + Count::Exact((held.is_paused && first.status == DeliveryStatus::Pending).into());
         [
             html! {
                 a.name href=(request.to_delivery(&first.id)) { (short(&held.key, 60)) } (error_of(first))
                 span.narrow.mono { (first.id.handler()) }
             },
             html! { span.mono { (first.id.handler()) } },
-            html! { a href=(request.to_key(&first.id, &held.key)) { (held.behind) span.narrow.inline { " waiting" } } },
+            html! { a href=(request.to_key(&first.id, &held.key)) { (waiting) span.narrow.inline { " waiting" } } },
             cell(first.attempts),
             cause,
             html! { @if let Some(remedy) = remedy { (button(request, &remedy)) } },
@@ -266,7 +276,16 @@ pub(super) async fn find(request: &AuthorizedRequest, overview: &Overview) -> Re
         ("Key", "wide"),
         ("Stored", "num wide"),
     ];
-    let key: Option<relaybus::event::OrderingKey> = relaybus::event::OrderingKey::new(text).ok();
+    let typed: Option<OrderingKey> = OrderingKey::new(text).ok();
+    let is_named = |event: &&EventView| {
+        let (id, text) = (event.id.as_str().to_lowercase(), text.to_lowercase());
+        id.starts_with(&text) || text.contains(&id)
+    };
+    let of_key = found.events.iter().find(|event| event.key == typed);
+    let (name, value) = match of_key.or(found.events.first().filter(is_named)) {
+        Some(event) => key_parameter(event.key.as_ref(), Some(&event.id)),
+        None => key_parameter(typed.as_ref(), None),
+    };
     let searched = html! {
         @if let Some(at) = found.searched_back_to {
             "searched " (number(found.searched))
@@ -276,7 +295,6 @@ pub(super) async fn find(request: &AuthorizedRequest, overview: &Overview) -> Re
     let body = html! {
         div.filters {
             @for id in &found.handlers { a.pill href=(request.to("/handlers").with("id", id)) { "handler " b { (id) } } }
-            @let (name, value) = crate::request::key_parameter(key.as_ref(), None);
             a.pill href=(request.to("/timeline").with(name, value)) { @if value.is_empty() { "Timeline of a key" } @else { "Timeline of this key" } }
         }
         div.stack {

@@ -48,7 +48,7 @@ pub(super) async fn page(request: &AuthorizedRequest, overview: &Overview) -> Re
     let charts = charts(request, overview, None).await?;
     let all = html! {
         span.wide { "handlers with problems first" }
-        a.btn.small href=(request.to("/handlers")) { "All " (overview.handlers.len()) }
+        a.btn.small href=(request.to("/handlers")) { "All " (overview.handlers.len() + request.site.extras.borrow().idle_handlers.len()) }
     };
     let body = html! {
         div.stack {
@@ -192,13 +192,18 @@ pub(super) async fn handlers(request: &AuthorizedRequest, overview: &Overview) -
     let subscribed =
         crate::subscriptions::read(&request.admin, &overview.workers, Some(&id)).await?;
     let subscribed: Markup = subscriptions::of_handler(request, &id, &subscribed, overview.read_at);
+    let target = PauseTarget {
+        handler: id.clone(),
+        key: None,
+    };
     let Some(view) = overview
         .handlers
         .iter()
         .find(|view| view.queue.handler == id)
     else {
         let body = html! { (empty("This handler has no workers and no deliveries.")) (subscribed) };
-        return Ok(Page::new(id.as_str(), command, body));
+        let pause: Markup = button(request, &Action::Pause(target));
+        return Ok(Page::new(id.as_str(), command, body).tools(pause));
     };
     let charts = charts(request, overview, Some(&id)).await?;
     let kinds = request
@@ -207,10 +212,6 @@ pub(super) async fn handlers(request: &AuthorizedRequest, overview: &Overview) -
         .await?
         .kinds;
     let errors = dead::groups(request, overview, &kinds).await?;
-    let target = PauseTarget {
-        handler: id.clone(),
-        key: None,
-    };
     let pause = if view.state == HandlerState::Paused {
         Action::Resume(target)
     } else {

@@ -9,7 +9,7 @@ use relaybus::clock::Timestamp;
 use crate::request::AuthorizedRequest;
 use crate::subscriptions::{self, SubscriptionView};
 use crate::view::frame::Page;
-use crate::view::parts::{Mood, button, card, plan_link, state};
+use crate::view::parts::{Mood, button, card, plan_link, state, update_form};
 use crate::view::tables::{cell, table};
 
 const NO_SUBSCRIPTIONS: &str = "No subscriptions. A worker subscribes its handlers when it starts.";
@@ -151,7 +151,7 @@ fn unsubscribe_form(
     }
 }
 
-/// Lets the operator change the options of a planned backfill or unsubscribe action, which creates a new plan.
+/// Lets the operator change the options of a planned action, which creates a new plan.
 pub(super) fn plan_options(request: &AuthorizedRequest, action: &Action) -> Markup {
     match action {
         Action::GiveUp { release: false, .. } | Action::GiveUpRetries { release: false, .. } => {
@@ -160,12 +160,8 @@ pub(super) fn plan_options(request: &AuthorizedRequest, action: &Action) -> Mark
             }
         }
         Action::Backfill { handler, since } => html! {
-            form.body.row.below action=(request.to("/plan")) {
-                input type="hidden" name="backfill" value=(handler);
-                (since_field(*since))
-                button.btn { "Update the plan" }
-                (plan_link(request, &Action::SkipBackfill { handler: handler.clone() }, "", "Skip the past events…"))
-            }
+            (update_form(request, action, since_field(*since)))
+            div.body.below { (plan_link(request, &Action::SkipBackfill { handler: handler.clone() }, "", "Skip the past events…")) }
         },
         Action::Unsubscribe {
             handler,
@@ -183,9 +179,13 @@ pub(super) fn plan_options(request: &AuthorizedRequest, action: &Action) -> Mark
                 }
             }
         }
-        Action::EraseKey { discard, .. } => {
-            super::timeline::erase_options(request, action, *discard)
-        }
+        Action::EraseKey { types, discard, .. } => html! {
+            @let types = Vec::from_iter(types.iter().map(|name| name.as_str())).join(", ");
+            (update_form(request, action, html! {
+                label.field { "Only these event types" input name="type" size="28" placeholder="all types" value=(types); }
+            }))
+            @if !discard { div.body.below { (plan_link(request, &action.clone().discard_work(), "", "Also delete unfinished work…")) } }
+        },
         _ => html! {},
     }
 }

@@ -9,10 +9,11 @@ use relaybus::admin::{Action, DeliveryId, Overview, Timeline, TimelineEvent};
 use relaybus::clock::Timestamp;
 use relaybus::event::OrderingKey;
 
+use super::actions::progress_of;
 use super::lists::unfinished_scan;
-use crate::request::{AuthorizedRequest, KEY_OF, ROWS, SCAN_TIMEOUT, packed};
+use crate::request::{AuthorizedRequest, KEY_OF, ROWS, SCAN_TIMEOUT};
 use crate::view::frame::Page;
-use crate::view::parts::{button, card, delivery_state, more, plan_link, short, status_state};
+use crate::view::parts::{card, delivery_state, more, plan_link, short, status_state};
 use crate::view::tables::{cell, error_of, table};
 
 pub(super) async fn page(request: &AuthorizedRequest, overview: &Overview) -> Result<Page> {
@@ -45,13 +46,10 @@ pub(super) async fn page(request: &AuthorizedRequest, overview: &Overview) -> Re
     };
     let progress = html! { @if found.next.is_some() && found.scanned > 0 { "searched " (number(found.scanned)) " events for this page" } };
     let body = html! {
-        div.filters { (key_field(request)) (button(request, &Action::erase_key(key.clone()))) }
+        (key_field(request))
         div.stack {
             @if let Some(record) = &found.erasure {
-                p.warning {
-                    "An erasure of this key is unfinished: " (record.outcome) ". "
-                    @if request.may_act() { a.btn.small href=(request.to("/plan").with("continue", record.number)) { "Continue…" } }
-                }
+                div.warning { "An erasure of this key is unfinished: " (progress_of(request, record, now)) }
             }
             @if !found.timers.is_empty() { (card("Timers", html! {}, super::timers::list(request, &found.timers, now))) }
             (card("Events", progress, if found.events.is_empty() && found.next.is_some() {
@@ -70,7 +68,13 @@ pub(super) async fn page(request: &AuthorizedRequest, overview: &Overview) -> Re
     let command = format!("relaybus timeline -- {}", shell_word(key.as_str()));
     let lead =
         html! { "The timers and stored events with the key " bdi.mono { (short(&key, 300)) } "." };
-    Ok(Page::new("Timeline", command, body).lead(lead).still())
+    // The field may hold another key by now, so the button names its own.
+    let label: String = format!("Erase the key {}…", short(&key, 40).trim_end_matches('…'));
+    let erase = html! { @if request.may_act() { (plan_link(request, &Action::erase_key(key), "danger erase", &label)) } };
+    Ok(Page::new("Timeline", command, body)
+        .lead(lead)
+        .tools(erase)
+        .still())
 }
 
 fn key_field(request: &AuthorizedRequest) -> Markup {
@@ -79,22 +83,6 @@ fn key_field(request: &AuthorizedRequest) -> Markup {
             label.field { "Ordering key" input name="key" required value=[request.text("key")]; }
             button.btn { "Show" }
         }
-    }
-}
-
-/// The ways to widen or narrow the plan of an erasure.
-pub(super) fn erase_options(
-    request: &AuthorizedRequest,
-    action: &Action,
-    discards: bool,
-) -> Markup {
-    html! {
-        form.body.row.below method="post" action=(request.to("/plan")) {
-            input type="hidden" name="action" value=(packed(action));
-            label.field { "Limit to an event type, or add one" input name="type" required; }
-            button.btn { "Update the plan" }
-        }
-        @if !discards { div.body.below { (plan_link(request, &action.clone().discard_work(), "", "Also delete unfinished work…")) } }
     }
 }
 

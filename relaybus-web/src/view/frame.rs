@@ -6,6 +6,7 @@ use relaybus::admin::words::{counted, printable, time};
 use relaybus::admin::{Count, Level, Overview};
 
 use super::icons;
+use super::parts::naming_buttons;
 use crate::assets::ASSETS;
 use crate::reading::Reading;
 use crate::request::AuthorizedRequest;
@@ -33,8 +34,11 @@ impl Page {
         }
     }
 
-    pub(crate) fn failed(error: &Error) -> Self {
-        let body = html! { p.warning id="failure" { (error) " (" (error.code()) ")" } };
+    pub(crate) fn failed(request: &AuthorizedRequest, error: &Error) -> Self {
+        let body = html! {
+            p.warning id="failure" { (naming_buttons(&error.to_string())) " (" (error.code()) ")" }
+            p.after { a.btn href=(request.origin().unwrap_or(&request.to("/").0)) { "Go back" } }
+        };
         Self::new("The request failed", "relaybus status", body)
     }
 
@@ -116,7 +120,9 @@ const KEYS: [(&str, &str); 14] = [
 ];
 
 fn side(request: &AuthorizedRequest, overview: Option<&Overview>) -> Markup {
+    let extras = request.site.extras.borrow();
     let count = |of: fn(&Overview) -> Count| overview.map(of).filter(|count| !count.is_zero());
+    let handlers: usize = overview.map_or(0, |all| all.handlers.len()) + extras.idle_handlers.len();
     let workers = count(|all| Count::Exact(all.totals.workers as u64));
     let held = count(|all| {
         all.handlers
@@ -138,7 +144,7 @@ fn side(request: &AuthorizedRequest, overview: Option<&Overview>) -> Markup {
             "Handlers",
             "h",
             icons::HANDLERS,
-            count(|all| Count::Exact(all.handlers.len() as u64)),
+            (handlers > 0).then_some(Count::Exact(handlers as u64)),
         ),
         (
             "/subscriptions",
@@ -171,7 +177,7 @@ fn side(request: &AuthorizedRequest, overview: Option<&Overview>) -> Markup {
     } else {
         &request.path
     };
-    let is_shown = |path: &str| path != "/timers" || path == here || request.site.has_timers();
+    let is_shown = |path: &str| path != "/timers" || path == here || extras.has_timers;
     html! {
         div class="where" title=[overview.map(|all| &all.store)] {
             (icons::STORE) (overview.map_or("no store", |all| all.services.first().unwrap_or(&all.store)))
@@ -195,6 +201,11 @@ fn foot(request: &AuthorizedRequest, overview: Option<&Overview>, workers: Count
         Level::Read => "read",
         Level::Act => "full",
     };
+    // The address of a posted form's response does not show that page again.
+    let here = match request.form.is_empty() && request.path != "/act" {
+        true => request.to("/theme").with("back", request.but("after", "")),
+        false => request.onward("/theme"),
+    };
     html! {
         div.foot {
             div {
@@ -207,7 +218,7 @@ fn foot(request: &AuthorizedRequest, overview: Option<&Overview>, workers: Count
             div { (icons::LOCK) span { b { (request.actor.name) } " (" (access) " access)" } }
             div {
                 (icons::THEME)
-                form method="post" action=(request.to("/theme").with("back", request.but("after", ""))) {
+                form method="post" action=(here) {
                     button { "Theme: " b { (request.theme.unwrap_or("system")) } }
                 }
             }

@@ -40,6 +40,21 @@ pub(crate) fn prose(text: &str) -> Markup {
     html! { @for part in parts { (part) } (&text[done..]) }
 }
 
+/// Rewrites the advice in a message that was worded for the CLI, so that it names the dashboard's buttons.
+pub(crate) fn naming_buttons(text: &str) -> String {
+    if let Some((cause, _)) = text.rsplit_once("): ")
+        && cause.contains("because it has unfinished work (")
+    {
+        return format!(
+            "{cause}): let that finish, which for a dead letter needs a requeue, or choose “Also delete unfinished work…” in the plan; if it belongs to something else with this key, spare it with “Only these event types”"
+        );
+    }
+    let discard: &str = "choose “Also discard the deliveries…”";
+    text.replace("add `--release`", "choose “Also let later events run…”")
+        .replace("unsubscribe with `--discard`", discard)
+        .replace("use `relaybus end-session`", "choose “End session…”")
+}
+
 /// Cuts the words that would fill a page, such as a key of 60 KB. The longest delivery id stays whole.
 fn without_long_words(text: &str) -> String {
     let words = text
@@ -154,12 +169,28 @@ pub(crate) fn plan_link(
     class: &str,
     label: &str,
 ) -> Markup {
-    let (plan, action) = (request.to("/plan"), packed(action));
+    let (plan, action) = (request.onward("/plan"), packed(action));
     html! {
         @if action.len() <= MAX_ACTION_BYTES {
             a.btn.(class) href=(plan.with("action", action)) { (label) }
         } @else {
             form method="post" action=(plan) { button.btn.(class) name="action" value=(action) { (label) } }
+        }
+    }
+}
+
+/// A form that plans the shown action again with other `fields`. The browser's Back button can return to that plan only
+/// if the action fits into an address.
+pub(crate) fn update_form(request: &AuthorizedRequest, action: &Action, fields: Markup) -> Markup {
+    let action: String = packed(action);
+    let method: Option<&str> = (action.len() > MAX_ACTION_BYTES).then_some("post");
+    html! {
+        // A posted form keeps the query of its address, and any other replaces that with its fields.
+        form.body.row.below id="update" method=[method] action=(request.onward("/plan")) autocomplete="off" {
+            input type="hidden" name="action" value=(action);
+            input type="hidden" name="back" value=[request.back()];
+            (fields)
+            button.btn name="update" value="true" { "Update the plan" }
         }
     }
 }

@@ -8,7 +8,7 @@ use relaybus::admin::{Count, Delivery, HandlerState, HandlerView, Overview};
 use relaybus::clock::Timestamp;
 
 use super::charts::spark;
-use super::parts::{delivery_state, empty, handler_state, or_dash, short, slots};
+use super::parts::{Mood, delivery_state, empty, handler_state, or_dash, short, slots, state};
 use crate::request::{AuthorizedRequest, Link, key_parameter};
 
 /// `columns` are titles with the classes of their cells. Without rows there is the good `news`.
@@ -51,7 +51,7 @@ pub(crate) fn handlers(request: &AuthorizedRequest, overview: &Overview, most: u
         ("Failed", "num wide"),
         ("Running", "num wider"),
     ];
-    let rows = overview.handlers.iter().take(most).map(|view| {
+    let rows = overview.handlers.iter().map(|view| {
         let (queue, id) = (&view.queue, &view.queue.handler);
         let oldest = or_dash(
             queue
@@ -86,11 +86,19 @@ pub(crate) fn handlers(request: &AuthorizedRequest, overview: &Overview, most: u
             slots(view.running, view.slots),
         ]
     });
+    let extras = request.site.extras.borrow();
+    let idle = extras.idle_handlers.iter().map(|id| {
+        let label: Markup = state(Mood::Dead, HandlerState::NoWorker.as_str());
+        let mut row = ["", "", "0", "0", "0", "–", "", "0", "–", "–", "–"].map(cell);
+        row[0] = html! { a.name href=(request.to("/handlers").with("id", id)) { (id) } span.narrow { (label) } };
+        row[1] = label;
+        row
+    });
     table(
         "Handlers with their state, backlog, rate and run time",
-        "No handlers have workers or deliveries.",
+        "No handlers have workers, subscriptions or deliveries.",
         columns,
-        rows,
+        rows.chain(idle).take(most),
     )
 }
 

@@ -16,7 +16,7 @@ struct Booked {
     is_valid: bool,
 }
 
-fn ledger() -> RelayBus<MemoryStore> {
+pub(crate) fn ledger() -> RelayBus<MemoryStore> {
     ledger_on(MemoryStore::new())
 }
 
@@ -31,7 +31,7 @@ fn ledger_on(store: MemoryStore) -> RelayBus<MemoryStore> {
 }
 
 /// Publishes the events `<key>.0`, `<key>.1` and so on.
-async fn publish(bus: &RelayBus<MemoryStore>, key: &str, validity: &[bool]) {
+pub(crate) async fn publish(bus: &RelayBus<MemoryStore>, key: &str, validity: &[bool]) {
     for (number, &is_valid) in validity.iter().enumerate() {
         let publish = bus.publish_detached(Booked { is_valid });
         publish
@@ -42,7 +42,7 @@ async fn publish(bus: &RelayBus<MemoryStore>, key: &str, validity: &[bool]) {
     }
 }
 
-async fn park(bus: &RelayBus<MemoryStore>, keys: std::ops::Range<u32>) {
+pub(crate) async fn park(bus: &RelayBus<MemoryStore>, keys: std::ops::Range<u32>) {
     for number in keys {
         publish(bus, &format!("a{number}"), &[false, true, true]).await;
     }
@@ -66,14 +66,14 @@ fn pause(key: Option<&str>) -> Action {
 
 /// The value of the last `attribute` before `text`.
 #[track_caller]
-fn before(page: &str, text: &str, attribute: &str) -> String {
+pub(crate) fn before(page: &str, text: &str, attribute: &str) -> String {
     assert!(page.contains(text), "no `{text}` in {page}");
     let (head, _) = page.split_once(text).unwrap();
     let (_, value) = head.rsplit_once(&format!("{attribute}=\"")).unwrap();
     value.split('"').next().unwrap().replace("&amp;", "&")
 }
 
-async fn follow(router: &Router, from: &str, text: &str) -> String {
+pub(crate) async fn follow(router: &Router, from: &str, text: &str) -> String {
     let link: String = before(from, &format!(">{text}<"), "href");
     page(router, link.strip_prefix("/ops").unwrap()).await
 }
@@ -145,6 +145,67 @@ async fn blocked_keys_include_paused_keys_and_those_that_wait_for_a_spread_reque
     }
 }
 
+#[tokio::test]
+async fn a_paused_key_counts_its_first_delivery_as_waiting() {
+    let bus = ledger();
+    publish(&bus, "a1", &[true]).await;
+    act(&bus, pause(Some("a1"))).await;
+    let keys: String = page(&dashboard(bus.admin()).router(), "/keys").await;
+    assert!(
+        keys.contains(r#">1<span class="narrow inline"> waiting"#),
+        "{keys}"
+    );
+}
+
+#[tokio::test]
+async fn the_list_of_dead_letters_states_its_order_and_which_end_a_limit_takes() {
+    let bus = ledger();
+    for number in 0..3 {
+        park(&bus, number..number + 1).await;
+    }
+    let router: &Router = &dashboard(bus.admin()).router();
+    let list: String = page(router, "/deliveries?status=dead&handler=ledger").await;
+    assert!(list.contains("newest dead letter first") && list.contains("Only the oldest"));
+    assert!(list.find(">a2.0<").unwrap() < list.find(">a0.0<").unwrap());
+    let requeue: String = before(&list, ">Requeue all…<", "value");
+    let plan: String = page(router, &format!("/plan?action={requeue}&first=1")).await;
+    assert!(plan.contains("The oldest 1 of 3"), "{plan}");
+    let done: String = confirm(router, &plan).await;
+    assert!(before(&done, ">Open delivery<", "href").ends_with("a0.0"));
+}
+
+/// A reason in the form of the requeue would not reach the plan of the discard beside it.
+#[tokio::test]
+async fn only_the_plan_asks_for_a_reason() {
+    let bus = ledger();
+    park(&bus, 0..1).await;
+    let router: &Router = &dashboard(bus.admin()).router();
+    let dead: String = page(router, "/dead").await;
+    let discard: String = before(&dead, ">Discard all…<", "value");
+    let plan: String = page(router, &format!("/plan?action={discard}")).await;
+    assert!(!dead.contains(r#"name="reason""#) && plan.contains(r#"name="reason""#));
+}
+
+#[tokio::test]
+async fn a_search_for_an_event_leads_to_the_timeline_of_its_key() {
+    let bus = ledger();
+    publish(&bus, "a1", &[true]).await;
+    let keyless = bus.publish_detached(Booked { is_valid: true });
+    keyless.id("alone").await.unwrap();
+    let router: &Router = &dashboard(bus.admin()).router();
+    for (text, key) in [
+        ("a1.0", "a1"),
+        ("ledger%23a1.0", "a1"),
+        ("a1", "a1"),
+        ("b2", "b2"),
+    ] {
+        let found: String = page(router, &format!("/find?q={text}")).await;
+        let link: String = before(&found, ">Timeline of this key<", "href");
+        assert_eq!(link, format!("/ops/timeline?key={key}"));
+    }
+    assert!(!page(router, "/find?q=alone").await.contains("of this key"));
+}
+
 #[tokio::test(start_paused = true)]
 async fn the_counts_on_the_dead_letter_page_agree_while_more_arrive() {
     let bus = ledger();
@@ -198,7 +259,7 @@ async fn fields_accept_grouped_digits_and_surrounding_spaces() {
     let requeue: String = before(&list, ">Requeue all…<", "value");
     for (first, status, expected) in [
         ("1,000", 200, ">3 dead letters"),
-        ("+2+", 200, "The first 2 of 3"),
+        ("+2+", 200, "The oldest 2 of 3"),
         ("1,5", 400, "is not a whole number"),
     ] {
         let path: String = format!("/plan?action={requeue}&{filter}&first={first}");
@@ -242,7 +303,7 @@ async fn a_key_leads_to_its_timeline_which_erases_it() {
             .contains("a1.2")
     );
 
-    let refused: String = follow(&router, &timeline, "Erase…").await;
+    let refused: String = follow(&router, &timeline, "Erase the key a1…").await;
     assert!(
         refused.contains("1 dead letter of") && !refused.contains(r#"name="plan""#),
         "{refused}"

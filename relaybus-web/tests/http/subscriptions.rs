@@ -7,6 +7,7 @@ use relaybus::admin::{Admin, NeedKind};
 use relaybus::{DispatcherOptions, Envelope, Error, Event, Handler, MemoryStore, RelayBus};
 use serde_json::Value;
 
+use crate::operators::{before, follow};
 use crate::{FORM, LOOK, TOKEN, ask, dashboard, page};
 
 #[derive(Event, serde::Serialize, serde::Deserialize)]
@@ -32,7 +33,9 @@ async fn publish_without_handlers(store: &MemoryStore) {
 pub(crate) async fn confirm(router: &Router, plan_page: &str) -> String {
     let (_, rest) = plan_page.split_once(r#"name="plan" value=""#).unwrap();
     let form: String = format!("plan={}", rest.split('"').next().unwrap());
-    let (status, body, headers) = ask(router, "/act", &[TOKEN, FORM], &form).await;
+    let address: String = before(plan_page, r#"name="plan""#, "action");
+    let path: &str = address.strip_prefix("/ops").unwrap();
+    let (status, body, headers) = ask(router, path, &[TOKEN, FORM], &form).await;
     assert_eq!(status, 303, "{body}");
     let location: &str = headers["location"].to_str().unwrap();
     page(router, location.strip_prefix("/ops").unwrap()).await
@@ -141,6 +144,24 @@ async fn only_users_with_full_access_can_unsubscribe_a_removed_handler() {
         page(router, "/subscriptions")
             .await
             .contains("No subscriptions.")
+    );
+}
+
+#[tokio::test]
+async fn a_subscribed_handler_without_a_worker_is_counted_and_can_be_paused() {
+    let bus = worker(&MemoryStore::new(), "mail");
+    bus.start().await.unwrap();
+    bus.stop().await.unwrap();
+    let router: &Router = &dashboard(bus.admin()).router();
+    let overview: String = page(router, "").await;
+    let count: &str = r#"Handlers <span class="count">1<"#;
+    assert!(overview.contains(count), "{overview}");
+    let handler: String = follow(router, &follow(router, &overview, "All 1").await, "mail").await;
+    confirm(router, &follow(router, &handler, "Pause…").await).await;
+    let paused: String = page(router, "/handlers?id=mail").await;
+    assert!(
+        paused.contains(count) && paused.contains("Resume…"),
+        "{paused}"
     );
 }
 
