@@ -43,7 +43,8 @@ impl File {
         let name = format!("`{}`", path.display());
         let text = std::fs::read_to_string(path)
             .map_err(|error| format!("{name} cannot be read: {error}"))?;
-        Self::parse(&text, &name)
+        // Some Windows editors begin a UTF-8 file with a byte order mark.
+        Self::parse(text.trim_start_matches('\u{feff}'), &name)
     }
 
     fn parse(text: &str, name: &str) -> Result<Self> {

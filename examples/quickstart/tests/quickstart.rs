@@ -277,6 +277,12 @@ fn a_custom_file_with_unusual_payloads_is_imported() {
         "{report}"
     );
 
+    // A byte order mark does not make it another file.
+    let marked: String = format!("\u{feff}{}", lines.join("\n"));
+    std::fs::write(folder.0.join("marked.jsonl"), marked).unwrap();
+    let report = folder.run_ok(&["--file", "marked.jsonl", "--times", "2"]);
+    assert_eq!(report["events"], 8, "{report}");
+
     // A second file can be imported into the same store.
     let report = folder.run_ok(&[]);
     assert_eq!(report["events"], 8 + EVENTS, "{report}");
