@@ -43,6 +43,8 @@ pub(super) const NO_COLLECTION: i32 = 26;
 pub(super) const MAX_TIME_EXPIRED: i32 = 50;
 const WRITE_CONCERN_FAILED: i32 = 64;
 pub(super) const HISTORY_LOST: i32 = 286;
+/// `APIStrictError`: the command is not part of the Stable API, which the client insists on.
+pub(super) const NOT_STABLE: i32 = 323;
 pub(super) const DUPLICATE: i32 = 11_000;
 
 /// The server error codes that count as a transaction conflict: `LockTimeout`, `WriteConflict`, `SnapshotTooOld`,

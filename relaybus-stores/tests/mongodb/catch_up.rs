@@ -3,10 +3,11 @@
 use std::time::Duration;
 
 use mongodb::bson::doc;
+use mongodb::options::{ClientOptions, ServerApi, ServerApiVersion};
 use mongodb::{Client, Database};
 use relaybus::clock::{Clock, SystemClock, Timestamp};
-use relaybus::store::StoreTransaction;
-use relaybus::{Event, RelayBus};
+use relaybus::store::{EventStore, StoreTransaction};
+use relaybus::{Envelope, Event, Handler, RelayBus};
 use relaybus_servers::mongodb::Mongodb;
 use relaybus_stores::mongodb::{MongoOptions, MongoStore};
 
@@ -140,6 +141,121 @@ async fn a_restored_mark_does_not_hold_its_handler() {
     worker.bus.publish_detached(Note(1)).await.unwrap();
     assert_eq!(worker.finish().await, [1]);
     assert_eq!(warnings.count("no change stream shows"), 1);
+}
+
+/// Three of every four listings omit the transaction, as the server does while it begins an operation.
+#[tokio::test]
+async fn a_transaction_that_three_listings_omit_is_not_missed() {
+    let server = Mongodb::replica_set(1).unwrap();
+    let place = Place::at(&server.url());
+    let ((store, proxy), mut listings) = (place.proxied().await, 0);
+    proxy.harm(move |_, command| {
+        let is_listing: bool = String::from_utf8_lossy(command.as_bytes()).contains("$currentOp");
+        listings += u32::from(is_listing);
+        (is_listing && listings % 4 != 0).then_some(Fault::Emptied)
+    });
+    subscribe(&*store, "old").await;
+    let mut late = begin(&*store).await;
+    append_in(
+        &*store,
+        &mut late,
+        [note("1")],
+        SystemClock::default().now(),
+    )
+    .await;
+    let worker = Recorder::start(MongoStore::clone(&store), "new").await;
+    worker.until_blocked().await;
+    assert!(!worker.has_caught_up().await);
+    late.commit().await.unwrap();
+    assert_eq!(worker.finish().await, [1]);
+}
+
+#[tokio::test]
+async fn a_role_without_change_streams_cannot_add_a_subscription() {
+    let (server, root) = with_two_users().await;
+    let actions = [
+        "find",
+        "insert",
+        "update",
+        "remove",
+        "createCollection",
+        "createIndex",
+        "listIndexes",
+        "listCollections",
+    ];
+    let privilege =
+        doc! { "resource": { "db": "shop", "collection": "" }, "actions": actions.to_vec() };
+    for command in [
+        doc! { "createRole": "narrow", "privileges": [privilege], "roles": [] },
+        doc! { "createUser": "narrow", "pwd": "secret", "roles": ["narrow"] },
+    ] {
+        root.run_command(command).await.unwrap();
+    }
+    Recorder::start(login(&server, "worker").await, "old")
+        .await
+        .finish()
+        .await;
+    Recorder::start(login(&server, "narrow").await, "old")
+        .await
+        .finish()
+        .await;
+    let handler = Handler::new("new", |_: Envelope<Note>, _| async {});
+    let bus = RelayBus::builder(login(&server, "narrow").await)
+        .handler(handler)
+        .build()
+        .unwrap();
+    let error: String = bus.start().await.unwrap_err().to_string();
+    assert!(error.contains("grant it `changeStream`"), "{error}");
+    assert_eq!(bus.admin().subscriptions().await.unwrap().len(), 1);
+}
+
+#[tokio::test]
+async fn a_client_with_the_strict_stable_api_publishes_and_waits_for_transactions() {
+    let (server, warnings) = (Mongodb::replica_set(1).unwrap(), Warnings::collect());
+    let plain = MongoOptions::new()
+        .database("shop")
+        .connect(&server.url())
+        .await
+        .unwrap();
+    Recorder::start(plain, "old").await.finish().await;
+    let strict = async || {
+        let mut options = ClientOptions::parse(server.url()).await.unwrap();
+        options.server_api = Some(
+            ServerApi::builder()
+                .version(ServerApiVersion::V1)
+                .strict(true)
+                .build(),
+        );
+        let client = Client::with_options(options).unwrap();
+        MongoOptions::new()
+            .database("shop")
+            .with_client(client)
+            .unwrap()
+    };
+    let api: RelayBus<MongoStore> = RelayBus::builder(strict().await).build().unwrap();
+    api.start().await.unwrap();
+    api.publish_detached(Note(1)).await.unwrap();
+    assert_eq!(
+        Recorder::start(strict().await, "old").await.finish().await,
+        [1]
+    );
+    let worker = Recorder::start(strict().await, "new").await;
+    until("the catch-up waits", async || {
+        warnings.count("without the strict Stable API") > 0
+    })
+    .await;
+    assert!(!worker.has_caught_up().await);
+    assert_eq!(
+        worker
+            .bus
+            .store()
+            .parts()
+            .subscriptions
+            .open_transactions()
+            .await
+            .unwrap(),
+        [""; 0]
+    );
 }
 
 fn note(number: &str) -> Draft {

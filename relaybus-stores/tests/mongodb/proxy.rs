@@ -25,6 +25,8 @@ pub enum Fault {
     Held(i32),
     /// The command runs, and runs again after the next command on its connection.
     Twice,
+    /// The command runs, and its cursor returns no documents.
+    Emptied,
 }
 
 /// A command, and how many documents it has written.
@@ -173,6 +175,12 @@ impl Proxy {
                 Some(Fault::Unconfirmed) => {
                     let mut told = Document::try_from(body(&answer)).unwrap();
                     told.extend(unconfirmed());
+                    answer = reply(&question, &told);
+                }
+                Some(Fault::Emptied) => {
+                    let mut told = Document::try_from(body(&answer)).unwrap();
+                    let cursor: &mut Document = told.get_document_mut("cursor").unwrap();
+                    cursor.insert("firstBatch", Vec::<Document>::new());
                     answer = reply(&question, &told);
                 }
                 Some(Fault::Twice) => again = Some(question),

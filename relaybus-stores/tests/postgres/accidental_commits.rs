@@ -121,9 +121,7 @@ async fn a_handler_that_has_committed_is_dead_lettered_on_every_exit() {
         ];
         let with = |commit: &str| exits.map(|exit| format!("write, {commit}, {exit}"));
         let mut cases: Vec<String> = [with("COMMIT"), with("nested")].concat();
-        if !is_supplied {
-            cases.extend(["write", "ignore"].map(|exit| format!("write, COMMIT, BEGIN, {exit}")));
-        }
+        cases.extend(["write", "ignore"].map(|exit| format!("write, COMMIT, BEGIN, {exit}")));
         let schema = Schema::new();
         let builder = RelayBus::builder(open(&schema, is_supplied).await);
         let bus = builder.handlers(handlers![timed]).build().unwrap();

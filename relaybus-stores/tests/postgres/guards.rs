@@ -78,6 +78,17 @@ fn options(schema: &Schema) -> PgConnectOptions {
     kit::options().options([("search_path", &*schema.name)])
 }
 
+fn on_pool(options: PgConnectOptions, is_supplied: bool) -> PostgresStoreBuilder {
+    match is_supplied {
+        true => PostgresStore::with_pool(
+            PgPoolOptions::new()
+                .max_connections(2)
+                .connect_lazy_with(options),
+        ),
+        false => PostgresStore::with_options(options),
+    }
+}
+
 async fn open(store: PostgresStoreBuilder, schema: &Schema) -> PostgresStore {
     let store = store
         .schema(&schema.name)
@@ -138,9 +149,10 @@ async fn the_after_release_hook_of_a_supplied_pool_runs_between_events() {
 
 #[tokio::test]
 async fn a_handler_cannot_write_after_ending_its_transaction() {
-    for end in [CANCELLED, "ROLLBACK", "COMMIT"] {
+    let ends = [CANCELLED, "ROLLBACK", "COMMIT"];
+    for (end, is_supplied) in ends.into_iter().flat_map(|end| [(end, false), (end, true)]) {
         let schema = Schema::new();
-        let store = open(PostgresStore::with_options(options(&schema)), &schema).await;
+        let store = open(on_pool(options(&schema), is_supplied), &schema).await;
         // The first event runs in a new transaction. The third runs in a transaction that the second event's commit
         // began.
         let scripts: [&[&str]; 4] = [&[end, WRITE], &[WRITE], &[end, WRITE], &[WRITE]];
@@ -279,9 +291,15 @@ async fn drop_at(point: u64, future: impl Future) -> bool {
 /// The proxy runs on this thread, so every message is an await point.
 #[tokio::test]
 async fn a_dropped_future_leaves_no_read_only_connection_in_the_pool() {
+    drop_everywhere(false).await;
+    drop_everywhere(true).await;
+}
+
+async fn drop_everywhere(is_supplied: bool) {
     let schema = Schema::new();
     let proxy = Proxy::start(options(&schema)).await;
-    let store = open(PostgresStore::with_options(proxy.options()), &schema).await;
+    let builder = on_pool(proxy.options(), is_supplied).chain_transactions(true);
+    let store = open(builder, &schema).await;
     store
         .parts()
         .outbox
@@ -328,9 +346,15 @@ async fn a_dropped_future_leaves_no_read_only_connection_in_the_pool() {
 
 #[tokio::test]
 async fn a_query_that_fails_halfway_leaves_no_read_only_connection_in_the_pool() {
+    fail_halfway(false).await;
+    fail_halfway(true).await;
+}
+
+async fn fail_halfway(is_supplied: bool) {
     let schema = Schema::new();
     let proxy = Proxy::start(options(&schema)).await;
-    let store = open(PostgresStore::with_options(proxy.options()), &schema).await;
+    let builder = on_pool(proxy.options(), is_supplied).chain_transactions(true);
+    let store = open(builder, &schema).await;
     let mut timed = TransactionOptions::default();
     timed.budget = Some(Duration::from_secs(60));
     proxy.misspell("idle_in_transaction_session_timeout");

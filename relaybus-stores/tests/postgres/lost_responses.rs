@@ -7,10 +7,12 @@ use relaybus::store::{
     Verdict,
 };
 use relaybus::{Error, store::EventStore};
+use relaybus_servers::wait::until;
 use relaybus_stores::PostgresStore;
 use sqlx::{AssertSqlSafe, Connection};
 
 use crate::kit::{Schema, Worker, after_the_lease, at, completions, connect, ids, named, options};
+use crate::log::Warnings;
 use crate::proxy::Proxy;
 
 /// How many statements of a scenario the tests lose, one at a time.
@@ -206,6 +208,38 @@ async fn a_takeover_that_stops_midway_blocks_no_other_worker() {
         stopping.abort();
     }
     assert!(held >= 7, "stopped at {held} statements");
+}
+
+/// The server ends the transaction of the frozen worker, whose pause is a multiple of the time that it has lost.
+#[tokio::test]
+async fn a_freeze_during_a_takeover_delays_the_next_by_at_most_five_seconds() {
+    let warnings = Warnings::collect();
+    for step in (1..=STEPS).rev() {
+        let schema = Schema::new();
+        let (store, proxy) = proxied(&schema).await;
+        let direct = schema.builder().build().unwrap();
+        let event = named(&["e"], None, at(0));
+        direct.parts().outbox.append_alone(&event).await.unwrap();
+        let mut dead = Worker::new(&direct, &["h"], at(0)).await;
+        assert_eq!(dead.claim(1, at(0)).await.len(), 1);
+        let mut frozen = Worker::new(&store, &["h"], after_the_lease()).await;
+        proxy.hold_question(step);
+        let freeze = async {
+            until("the worker is frozen", async || proxy.holds()).await;
+            // sleep: the freeze.
+            tokio::time::sleep(std::time::Duration::from_secs(1)).await;
+            proxy.go_on();
+            std::future::pending().await
+        };
+        tokio::select! {
+            _ = frozen.sweep(&[], 1, after_the_lease()) => {}
+            () = freeze => {}
+        }
+        if warnings.count("could not take over") > 0 {
+            return assert_eq!(warnings.count("pause=5s"), 1);
+        }
+    }
+    panic!("no freeze has failed the takeover");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -427,7 +427,7 @@ async fn a_purge_rechecks_every_condition_when_it_deletes() {
     .execute(&mut purger)
     .await
     .unwrap();
-    let found = sqlx::raw_sql("EXECUTE found('2025-12-30', 3600, 10)")
+    let found = sqlx::raw_sql("EXECUTE found('2025-12-30', 3600, 10, false)")
         .fetch_all(&mut purger)
         .await
         .unwrap();

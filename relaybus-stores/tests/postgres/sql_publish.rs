@@ -227,3 +227,34 @@ async fn an_sql_publish_fails_if_its_snapshot_predates_a_new_subscription() {
     let error = rig.call(&mut old, "'note.v1', '2'").await.unwrap_err();
     assert_eq!(error.as_database_error().unwrap().code().unwrap(), "40001");
 }
+
+#[derive(Event, Serialize, Deserialize)]
+#[event("keyed.v1", key = key)]
+struct Keyed {
+    key: u32,
+}
+
+#[tokio::test]
+async fn an_omitted_key_is_rejected_if_a_handler_expects_one() {
+    let (rig, mut connection) = (Rig::new().await, connect().await);
+    let handler = Handler::new("keyed", |_: Envelope<Keyed>, _| async {});
+    let bus = RelayBus::builder(rig.desk.store.clone())
+        .handler(handler)
+        .build()
+        .unwrap();
+    bus.drain().await.unwrap();
+    let error = rig
+        .call(&mut connection, r#"'keyed.v1', '{"key":1}'"#)
+        .await
+        .unwrap_err();
+    let error = error.as_database_error().unwrap();
+    assert_eq!(error.code().as_deref(), Some("22023"));
+    assert!(error.message().contains("key => NULL"), "{error}");
+    for key in ["NULL", "'1'"] {
+        let arguments: String = format!(r#"'keyed.v1', '{{"key":1}}', key => {key}"#);
+        rig.call(&mut connection, &arguments).await.unwrap();
+    }
+    assert_eq!(bus.drain().await.unwrap(), 2);
+    rig.call(&mut connection, "'note.v1', '1'").await.unwrap();
+    assert_eq!(rig.drain().await[0].key, None);
+}

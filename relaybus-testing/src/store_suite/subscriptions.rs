@@ -99,11 +99,13 @@ pub async fn durable_state_is_kept_by_kind_and_name<F: StoreFactory>(f: &F) {
     ] {
         store.write_state(kind, name, body, existing).await.unwrap();
     }
-    for (kind, expected) in [
-        (StateKind::Position, "=4 kept=1"),
-        (StateKind::Retention, "gone=6"),
+    for (kind, prefix, expected) in [
+        (StateKind::Position, "", "=4 kept=1"),
+        (StateKind::Position, "ke", "kept=1"),
+        (StateKind::Position, "g", ""),
+        (StateKind::Retention, "gone", "gone=6"),
     ] {
-        let records = store.read_state(kind).await.unwrap().into_iter();
+        let records = store.read_state(kind, prefix).await.unwrap().into_iter();
         let mut records = Vec::from_iter(records.map(|(name, body)| format!("{name}={body}")));
         records.sort();
         assert_eq!(records.join(" "), expected);

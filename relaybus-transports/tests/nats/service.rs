@@ -103,7 +103,7 @@ impl Database {
     /// The name and the content of the only position.
     pub(crate) async fn position(&self) -> (String, Value) {
         let state = &self.store.parts().state;
-        let records = state.read_state(StateKind::Position).await.unwrap();
+        let records = state.read_state(StateKind::Position, "").await.unwrap();
         let (name, body) = records
             .into_iter()
             .find(|(_, body)| body.contains("sequence"))

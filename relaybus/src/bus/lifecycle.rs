@@ -3,11 +3,11 @@
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 
-use tokio::sync::Notify;
+use tokio::sync::{Notify, watch};
 
 use super::announcer::Announcer;
 use super::reporter::Reporter;
-use super::stop::StopResult;
+use super::stop::{StopResult, Times};
 use super::supervise::{Dispatcher, Tasks};
 use super::transport_owners::Owned;
 use super::{background, warnings};
@@ -44,6 +44,7 @@ pub(crate) struct Lifecycle {
     manual: Option<worker::Manual>,
     announcer: Option<Arc<Announcer>>,
     pub(super) stopped: Notify,
+    pub(super) stop_times: watch::Sender<Times>,
     #[cfg(feature = "cron")]
     pub(super) tickers: Vec<Arc<crate::recurring::Ticker>>,
 }
@@ -92,6 +93,7 @@ impl Lifecycle {
             state: Mutex::default(),
             subscribed: AtomicUsize::new(0),
             stopped: Notify::new(),
+            stop_times: watch::Sender::new(Times::NEVER),
             #[cfg(feature = "cron")]
             tickers: Vec::new(),
         }

@@ -45,6 +45,17 @@ const SHARE_AFTER_HANDLERS: u32 = 5;
 
 impl Lifecycle {
     pub(crate) async fn stop(self: &Arc<Self>, timeout: Option<Duration>) -> Result<StopResult> {
+        if self.would_await_itself() {
+            return Err(Error::lifecycle(
+                "`stop` was called inside a handler or transaction of the same bus, and would wait for itself: call it from another task, as in `tokio::spawn(async move { bus.stop().await })`",
+            ));
+        }
+        let timeout = timeout.unwrap_or(self.engine.options.dispatcher.shutdown_timeout);
+        let began: Duration = self.engine.clock.monotonic();
+        let set_times = || {
+            self.stop_times
+                .send_modify(|times| times.limit(began, timeout))
+        };
         let running = loop {
             // Asked for before the state is looked at, so that an end between the two
             // is not missed.
@@ -53,7 +64,10 @@ impl Lifecycle {
                 State::Running(running) => break running,
                 State::Idle => break Running::default(),
                 State::Stopped(result) => return Ok(result),
-                State::Stopping => stopped.await,
+                State::Stopping => {
+                    set_times();
+                    stopped.await;
+                }
                 State::Starting => {
                     return Err(Error::lifecycle(
                         "the bus cannot be stopped: it is starting, so wait for `start` to return first",
@@ -61,8 +75,8 @@ impl Lifecycle {
                 }
             }
         };
-        let timeout = timeout.unwrap_or(self.engine.options.dispatcher.shutdown_timeout);
-        let stop = Stop::new(self.clone(), running, timeout);
+        set_times();
+        let stop = Stop::new(self.clone(), running, began);
         // The stop is a task of its own: dropping the caller's future does not leave it half-way.
         task::spawn(stop.run())
             .await
@@ -70,12 +84,24 @@ impl Lifecycle {
     }
 }
 
-/// The start and the deadlines of a shutdown, in monotonic time.
+/// The earliest deadlines of all calls of `stop`, in monotonic time.
 #[derive(Clone, Copy)]
-struct Times {
-    began: Duration,
+pub(super) struct Times {
     cancel_at: Duration,
     deadline: Duration,
+}
+
+impl Times {
+    pub(super) const NEVER: Self = Self {
+        cancel_at: Duration::MAX,
+        deadline: Duration::MAX,
+    };
+
+    fn limit(&mut self, now: Duration, timeout: Duration) {
+        let for_handlers: Duration = timeout - timeout / SHARE_AFTER_HANDLERS;
+        self.cancel_at = self.cancel_at.min(now.saturating_add(for_handlers));
+        self.deadline = self.deadline.min(now.saturating_add(timeout));
+    }
 }
 
 /// A stop that has begun. Dropping it ends the stop, so that nobody waits for ever for one that
@@ -83,18 +109,12 @@ struct Times {
 struct Stop {
     lifecycle: Arc<Lifecycle>,
     running: Running,
-    times: Times,
+    began: Duration,
     result: StopResult,
 }
 
 impl Stop {
-    fn new(lifecycle: Arc<Lifecycle>, running: Running, timeout: Duration) -> Self {
-        let began = lifecycle.engine.clock.monotonic();
-        let times = Times {
-            began,
-            cancel_at: began.saturating_add(timeout - timeout / SHARE_AFTER_HANDLERS),
-            deadline: began.saturating_add(timeout),
-        };
+    fn new(lifecycle: Arc<Lifecycle>, running: Running, began: Duration) -> Self {
         let result = StopResult {
             graceful: false,
             abandoned_deliveries: 0,
@@ -103,13 +123,13 @@ impl Stop {
         Self {
             lifecycle,
             running,
-            times,
+            began,
             result,
         }
     }
 
     async fn run(mut self) -> StopResult {
-        let (lifecycle, times) = (self.lifecycle.clone(), self.times);
+        let lifecycle: Arc<Lifecycle> = self.lifecycle.clone();
         let engine = &lifecycle.engine;
         let Running {
             dispatchers,
@@ -122,26 +142,28 @@ impl Stop {
             join_all(
                 dispatchers
                     .into_iter()
-                    .map(|one| end_dispatcher(engine, one, times)),
+                    .map(|one| end_dispatcher(&lifecycle, one)),
             ),
-            end_manual_runs(engine, &lifecycle.dispatchers.manual_runs, times),
+            end_manual_runs(&lifecycle),
         )
         .await;
-        let left = || times.deadline.saturating_sub(engine.clock.monotonic());
+        let deadline = || lifecycle.stop_times.borrow().deadline;
+        let left = || deadline().saturating_sub(engine.clock.monotonic());
         if let Some(reporting) = reporting {
             // Figures are not worth a forced close.
             let limit: Duration = (left() / 4).min(Duration::from_secs(1));
             engine.timeout(limit, reporting.stop()).await;
         }
         if engine.erases_payloads() || engine.finished_events.erasers.load(Relaxed) > 0 {
-            engine.timeout(left() / 2, erase_finished(engine)).await;
+            let erased = engine.timeout(left() / 2, erase_finished(engine));
+            ended_by(&lifecycle, erased, |times| times.deadline).await;
         }
-        let closed = close(&lifecycle, times).await;
+        let closed = close(&lifecycle).await;
         let observers = &engine.observers;
         observers.call(Interest::BACKLOG, |observer| observer.bus_stopped());
         self.result.graceful = abandoned.iter().all(Option::is_none) && manual_runs_ended && closed;
         self.result.abandoned_deliveries = abandoned.iter().flatten().sum();
-        self.result.duration = engine.clock.monotonic().saturating_sub(times.began);
+        self.result.duration = engine.clock.monotonic().saturating_sub(self.began);
         if self.result.graceful {
             tracing::info!(
                 service = %Escaped(&engine.options.source),
@@ -151,7 +173,7 @@ impl Stop {
         } else {
             tracing::warn!(
                 abandoned = self.result.abandoned_deliveries,
-                timeout_ms = (times.deadline - times.began).as_millis(),
+                timeout_ms = deadline().saturating_sub(self.began).as_millis(),
                 "graceful shutdown timed out: the bus was closed by force"
             );
         }
@@ -163,25 +185,21 @@ impl Drop for Stop {
     fn drop(&mut self) {
         if self.result.duration.is_zero() {
             let now = self.lifecycle.engine.clock.monotonic();
-            self.result.duration = now.saturating_sub(self.times.began);
+            self.result.duration = now.saturating_sub(self.began);
         }
         self.lifecycle.finish_stop(self.result);
     }
 }
 
 /// Lets the dispatcher end. How many deliveries it had in flight, if it did not.
-async fn end_dispatcher(
-    engine: &Engine,
-    mut dispatcher: Dispatcher,
-    times: Times,
-) -> Option<usize> {
+async fn end_dispatcher(lifecycle: &Lifecycle, mut dispatcher: Dispatcher) -> Option<usize> {
     dispatcher.phase.send_replace(Phase::Draining);
-    if ended_by(engine, &mut dispatcher.task, times.cancel_at).await {
+    if ended_by(lifecycle, &mut dispatcher.task, |times| times.cancel_at).await {
         return None;
     }
     dispatcher.phase.send_replace(Phase::Cancelling);
     dispatcher.stop_now.cancel();
-    if ended_by(engine, &mut dispatcher.task, times.deadline).await {
+    if ended_by(lifecycle, &mut dispatcher.task, |times| times.deadline).await {
         return None;
     }
     dispatcher.task.abort();
@@ -189,20 +207,21 @@ async fn end_dispatcher(
 }
 
 /// Waits for running `run_once` and `drain` calls. Returns whether all of them ended before the deadline.
-async fn end_manual_runs(engine: &Engine, manual_runs: &ManualRuns, times: Times) -> bool {
+async fn end_manual_runs(lifecycle: &Lifecycle) -> bool {
+    let manual_runs: &ManualRuns = &lifecycle.dispatchers.manual_runs;
     manual_runs.close();
-    if ended_by(engine, manual_runs.all_ended(), times.cancel_at).await {
+    if ended_by(lifecycle, manual_runs.all_ended(), |times| times.cancel_at).await {
         return true;
     }
     manual_runs.cancel();
-    ended_by(engine, manual_runs.all_ended(), times.deadline).await
+    ended_by(lifecycle, manual_runs.all_ended(), |times| times.deadline).await
 }
 
 /// Closes transports and store, by force at the deadline. Whether that was not needed.
-async fn close(lifecycle: &Arc<Lifecycle>, times: Times) -> bool {
+async fn close(lifecycle: &Lifecycle) -> bool {
     let engine = &lifecycle.engine;
     let mut closing = task::spawn(close_all(engine.clone()));
-    if ended_by(engine, &mut closing, times.deadline).await {
+    if ended_by(lifecycle, &mut closing, |times| times.deadline).await {
         return true;
     }
     closing.abort();
@@ -215,9 +234,23 @@ async fn close(lifecycle: &Arc<Lifecycle>, times: Times) -> bool {
     false
 }
 
-async fn ended_by<F: Future>(engine: &Engine, ending: F, deadline: Duration) -> bool {
-    let left = deadline.saturating_sub(engine.clock.monotonic());
-    engine.timeout(left, ending).await.is_some()
+/// Whether `ending` ends before the `time`, which a later `stop` can bring forward.
+async fn ended_by<F: Future>(
+    lifecycle: &Lifecycle,
+    ending: F,
+    time: fn(&Times) -> Duration,
+) -> bool {
+    let (engine, mut times) = (&lifecycle.engine, lifecycle.stop_times.subscribe());
+    let mut ending = std::pin::pin!(ending);
+    loop {
+        let left: Duration =
+            time(&times.borrow_and_update()).saturating_sub(engine.clock.monotonic());
+        tokio::select! {
+            biased;
+            ended = engine.timeout(left, &mut ending) => return ended.is_some(),
+            _ = times.changed() => {}
+        }
+    }
 }
 
 async fn close_all(engine: Arc<Engine>) {

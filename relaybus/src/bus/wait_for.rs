@@ -6,16 +6,20 @@ use futures_util::future::BoxFuture;
 use tokio::sync::{Notify, mpsc};
 
 use super::RelayBus;
+use crate::dispatch::is_in_handler_of;
 use crate::duration::IntoDuration;
 use crate::engine::{Engine, Known, Origin, Waiters};
 use crate::error::{Error, Result};
+use crate::escaped::Escaped;
 use crate::handler_id::HandlerId;
 use crate::publish::PublishReceipt;
 use crate::store::operate::DeliveryOutcome;
-use crate::store::{DeliveryId, EventStore};
+use crate::store::{Database, DeliveryId, EventStore, transaction_around};
 
 /// How long a call outlasts its timeout if the store has not answered it yet.
 const FIRST_CHECK_TIMEOUT: Duration = Duration::from_secs(1);
+/// How often a call tries to read the subscriptions while the store is unavailable.
+const OUTAGE_INTERVAL: Duration = Duration::from_millis(250);
 
 impl<S: EventStore> RelayBus<S> {
     /// Waits until the handler or route with the id `handler` has finished the event of `receipt`, or until `timeout` has passed.
@@ -23,7 +27,7 @@ impl<S: EventStore> RelayBus<S> {
     /// example.
     ///
     /// The handler can run in any process. A result of this bus is noticed at once, and any other within about 100 ms. A waiter
-    /// holds no connection, and each poll is one query for up to 5,000 waiters of this bus.
+    /// holds no connection, and each poll is one query for up to 5,000 waiters of this bus and runtime.
     ///
     /// The call checks the store at least once, for which it can outlast `timeout` by a second. While the store is unavailable,
     /// the outcome stays [`Pending`](DeliveryOutcome::Pending).
@@ -31,7 +35,8 @@ impl<S: EventStore> RelayBus<S> {
     /// # Errors
     /// Returns `RELAYBUS_CONFIGURATION` at once if `timeout` is invalid, or if neither this bus nor a durable subscription has the
     /// handler for the event's type. Returns `RELAYBUS_ERROR` if the store fails permanently, for example because the database role
-    /// may only publish. An error does not undo the publish.
+    /// may only publish. Returns `RELAYBUS_LIFECYCLE` inside the transaction or transactional handler that has published the event, and
+    /// on SQLite inside any. An error does not undo the publish.
     ///
     /// # Cancel safety
     /// Cancel safe: dropping the future ends only the wait.
@@ -57,11 +62,30 @@ fn boxed<'a>(
     Box::pin(async move {
         let (handler, timeout): (HandlerId, Duration) = (handler?, timeout?);
         crate::task::check_runtime()?;
+        if receipt
+            .transaction
+            .is_some_and(|own| transaction_around() == Some(own))
+            || engine
+                .store
+                .backend()
+                .database()
+                .is_some_and(Database::is_around)
+        {
+            return Err(Error::lifecycle(
+                "`wait_for` was called inside a transaction that must end before the handler can finish: return the receipt from the transaction, and wait after the commit",
+            ));
+        }
         let (sender, mut results) = mpsc::unbounded_channel();
         let checked = Notify::new();
         let ended = async {
-            require_taker(engine, receipt, &handler).await?;
-            let id = DeliveryId::new(handler, receipt.id.clone());
+            while let Err(error) = require_taker(engine, receipt, &handler).await {
+                if !error.is_transient() {
+                    return Err(error);
+                }
+                checked.notify_one();
+                engine.clock.sleep(OUTAGE_INTERVAL).await;
+            }
+            let id = DeliveryId::new(handler.clone(), receipt.id.clone());
             Waiters::add(engine, (id, receipt.key.clone()), sender);
             let mut last = results.recv().await;
             while let Some(Ok(DeliveryOutcome::Pending)) = last {
@@ -80,7 +104,15 @@ fn boxed<'a>(
         tokio::select! {
             biased;
             outcome = ended => outcome,
-            () = expired => Ok(DeliveryOutcome::Pending),
+            () = expired => {
+                if is_in_handler_of(engine)
+                    && engine.handlers.by_id.contains_key(&handler)
+                    && engine.waiters.timeouts.is_due(engine.clock.monotonic())
+                {
+                    tracing::warn!(handler = %Escaped(&handler), "`wait_for` timed out inside a handler, whose call occupies a slot that the awaited handler may need: give the waiting handler a `concurrency` below the dispatcher's, or let the awaited handler publish the next event");
+                }
+                Ok(DeliveryOutcome::Pending)
+            }
         }
     })
 }

@@ -93,7 +93,7 @@ pub(crate) struct Records {
 impl Records {
     pub(crate) async fn read(store: &dyn StateStore) -> Result<Self> {
         let mut records = Self::default();
-        for (name, body) in store.read_state(StateKind::Retention).await? {
+        for (name, body) in store.read_state(StateKind::Retention, "").await? {
             if name == LAST_PURGE {
                 records.last_purge = serde_json::from_str(&body).ok();
             } else {

@@ -18,6 +18,12 @@ impl Engine {
         own.is_some_and(|keep| keep != RetainPayloads::All)
     }
 
+    /// Whether the application has chosen how long this bus keeps events or their payloads.
+    pub(crate) fn limits_events(&self) -> bool {
+        let mut own = self.options.retention.settings();
+        self.erases_payloads() || own.any(|one| matches!(one, Setting::Completed(_)))
+    }
+
     /// Records the settings that the store lacks, and returns the time until the first purge. No error fails `start`,
     /// because a role that only publishes has no access to the records.
     pub(crate) async fn announce_retention(&self) -> Duration {

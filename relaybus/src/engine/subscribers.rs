@@ -92,6 +92,19 @@ impl Subscribers {
             .map_or(Ok(()), |text| Err(Error::configuration(text)))
     }
 
+    /// Fails if a handler is held until its catch-up has ended.
+    pub(crate) fn require_caught_up(&self) -> Result {
+        let held: Arc<[Subscription]> = self.held();
+        let marked = |one: &Subscription| Some((one.handler.clone(), one.details.mark.clone()?));
+        held.iter().find_map(marked).map_or(Ok(()), |(handler, mark)| {
+            let blocker: &str = mark.blocker.as_deref().unwrap_or("an open transaction");
+            Err(Error::store_retryable(
+                format!("`{handler}` has not run, because its catch-up waits for {blocker}: end that transaction, then try again"),
+                "timed out waiting for a transaction",
+            ))
+        })
+    }
+
     /// Wakes the `dispatchers` if a hold has ended.
     fn hold(&self, held: Arc<[Subscription]>, own: &Handlers, dispatchers: &Watchers) {
         let earlier: Arc<[Subscription]> = self.held.send_replace(held.clone());

@@ -1,5 +1,5 @@
 //! The calls of `wait_for`. This bus's dispatchers report their results directly, and one task polls the store for all
-//! waiters. That task runs only while there are waiters.
+//! waiters of a tokio runtime. That task runs only while there are such waiters, so no waiter depends on another's runtime.
 //!
 //! **Invariant:** a waiter gets only a durable result of this bus, or the result of a query that began after it was added.
 //!
@@ -11,14 +11,16 @@
 //! | A waiter is added while the task ends | Both decide under the same lock. |
 //! | A waiter is dropped | The task owns the query, and forgets the waiter before its next one. |
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashMap};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use tokio::runtime::{Handle, Id};
 use tokio::sync::{Notify, mpsc::UnboundedSender};
 use tokio::task::JoinHandle;
 
 use super::Engine;
+use super::repeated_warning::RepeatedWarning;
 use crate::error::Error;
 use crate::escaped::Escaped;
 use crate::event::OrderingKey;
@@ -35,17 +37,20 @@ type Results = UnboundedSender<Result<DeliveryOutcome, Arc<Error>>>;
 #[derive(Default)]
 pub(crate) struct Waiters {
     state: Mutex<State>,
-    added: Notify,
+    /// For the waits that time out inside a handler.
+    pub(crate) timeouts: RepeatedWarning,
 }
 
 #[derive(Default)]
 struct State {
     by_delivery: BTreeMap<DeliveryId, Vec<Waiter>>,
-    poller: Option<JoinHandle<()>>,
+    /// The task of each runtime, which is notified of a new waiter.
+    pollers: HashMap<Id, (JoinHandle<()>, Arc<Notify>)>,
 }
 
 struct Waiter {
     key: Option<OrderingKey>,
+    runtime: Id,
     is_new: bool,
     results: Results,
 }
@@ -54,16 +59,23 @@ impl Waiters {
     /// Adds a waiter until the receiver of `results` is dropped.
     pub(crate) fn add(engine: &Arc<Engine>, (id, key): Sought, results: Results) {
         let (mut state, is_new) = (lock(&engine.waiters.state), true);
+        let runtime: Id = Handle::current().id();
         let waiter = Waiter {
             key,
+            runtime,
             is_new,
             results,
         };
         state.by_delivery.entry(id).or_default().push(waiter);
-        match &state.poller {
-            Some(poller) if !poller.is_finished() => engine.waiters.added.notify_one(),
-            _ => state.poller = Some(crate::task::spawn(poll(engine.clone()))),
-        }
+        state.pollers.retain(|_, (task, _)| !task.is_finished());
+        let poller = (state.pollers.entry(runtime)).and_modify(|(_, added)| added.notify_one());
+        poller.or_insert_with(|| {
+            let added: Arc<Notify> = Arc::default();
+            (
+                crate::task::spawn(poll(engine.clone(), runtime, added.clone())),
+                added,
+            )
+        });
     }
 
     /// Reports a result that this bus has made durable.
@@ -77,27 +89,33 @@ impl Waiters {
         }
     }
 
-    /// Returns `all` waiters or the new ones. Returns `None`, which ends the task, if none is left.
-    fn due(&self, all: bool) -> Option<(Vec<Sought>, Vec<Results>)> {
+    /// Returns `all` of the runtime's waiters or the new ones. Returns `None`, which ends the task, if none is left.
+    fn due(&self, runtime: Id, all: bool) -> Option<(Vec<Sought>, Vec<Results>)> {
         let (mut state, mut due) = (lock(&self.state), Vec::new());
         state.by_delivery.retain(|id, waiters| {
             waiters.retain(|one| !one.results.is_closed());
-            for one in waiters.iter_mut().filter(|one| all || one.is_new) {
+            for one in waiters
+                .iter_mut()
+                .filter(|one| one.runtime == runtime && (all || one.is_new))
+            {
                 one.is_new = false;
                 due.push(((id.clone(), one.key.clone()), one.results.clone()));
             }
             !waiters.is_empty()
         });
-        let is_needed: bool = !state.by_delivery.is_empty();
-        state.poller.take_if(|_| !is_needed);
+        let is_needed: bool =
+            (state.by_delivery.values().flatten()).any(|one| one.runtime == runtime);
+        if !is_needed {
+            state.pollers.remove(&runtime);
+        }
         is_needed.then(|| due.into_iter().unzip())
     }
 }
 
-async fn poll(engine: Arc<Engine>) {
+async fn poll(engine: Arc<Engine>, runtime: Id, added: Arc<Notify>) {
     let (clock, mut next_poll) = (&engine.clock, Duration::ZERO);
     let mut began: Duration = clock.monotonic();
-    while let Some((sought, results)) = engine.waiters.due(began >= next_poll) {
+    while let Some((sought, results)) = engine.waiters.due(runtime, began >= next_poll) {
         if began >= next_poll {
             next_poll = began + POLL_INTERVAL;
         }
@@ -108,7 +126,7 @@ async fn poll(engine: Arc<Engine>) {
         let took: Duration = clock.monotonic().saturating_sub(began);
         clock.sleep((took * 4).min(POLL_INTERVAL / 2)).await;
         let left: Duration = next_poll.saturating_sub(clock.monotonic());
-        engine.timeout(left, engine.waiters.added.notified()).await;
+        engine.timeout(left, added.notified()).await;
         began = clock.monotonic();
     }
 }

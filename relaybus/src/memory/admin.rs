@@ -97,7 +97,8 @@ impl State {
                 past.clone().count(),
                 row.completed_at.unwrap_or(row.stored_at),
             );
-            let is_old: bool = Some(last_use) < request.completed_before;
+            let is_old: bool = Some(last_use) < request.completed_before
+                && !(request.spares_waiting && row.handlers.is_empty());
             let takes_event: bool = is_old && count == row.deliveries.len();
             if count == 0 && !takes_event {
                 continue;

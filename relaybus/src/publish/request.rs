@@ -50,6 +50,8 @@ pub struct PublishReceipt {
     /// The former names of the event's type.
     pub(crate) formerly: &'static [EventType],
     pub(crate) key: Option<OrderingKey>,
+    /// The transaction of the bus in which the event was published.
+    pub(crate) transaction: Option<u64>,
     is_known: bool,
     /// What the publish found under its timer's name, if it has one.
     timer: Option<TimerFound>,
@@ -447,6 +449,7 @@ async fn store<S: EventStore, H: HandleOf<S::Family> + ?Sized>(
             event_type: event.envelope.event_type,
             formerly: event.formerly,
             key: event.envelope.key,
+            transaction: crate::store::transaction_around().filter(|_| !alone),
             is_known: !event.fresh_id && matches!(outcome, AppendOutcome::Known { .. }),
             timer,
         });

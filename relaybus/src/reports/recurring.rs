@@ -42,7 +42,7 @@ impl RecurringSchedule {
     }
 
     pub(crate) async fn all(store: &dyn StateStore) -> Result<Vec<Self>> {
-        let rows: Vec<(String, Self)> = store.load(StateKind::Recurring).await?;
+        let rows: Vec<(String, Self)> = store.load(StateKind::Recurring, "").await?;
         Ok(rows.into_iter().map(|(_, row)| row).collect())
     }
 }

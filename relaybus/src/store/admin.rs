@@ -392,6 +392,8 @@ pub struct HandlerBacklog {
 pub struct PurgeRequest {
     /// Deletes events whose deliveries all completed before this time. `None` keeps all events.
     pub completed_before: Option<Timestamp>,
+    /// Keeps the events that have never had a delivery, whatever their age.
+    pub spares_waiting: bool,
     /// Deletes deliveries that were dead-lettered before this time. `None` keeps all dead letters.
     /// A purge never deletes a dead letter that parks its key.
     pub dead_before: Option<Timestamp>,
@@ -406,6 +408,7 @@ impl PurgeRequest {
     pub fn new(limit: usize) -> Self {
         Self {
             completed_before: None,
+            spares_waiting: false,
             dead_before: None,
             limit,
         }

@@ -50,5 +50,5 @@ impl Announced {
 }
 
 async fn read<T: DeserializeOwned>(store: &dyn StateStore, kind: StateKind) -> Result<Option<T>> {
-    Ok(store.load(kind).await?.pop().map(|(_, value)| value))
+    Ok(store.load(kind, "").await?.pop().map(|(_, value)| value))
 }

@@ -7,8 +7,13 @@ use super::operate::{Answer, Existing};
 /// Keeps named records durably: a write that has returned survives the same failures as a published event. Any release may
 /// change this trait.
 pub trait StateStore: Send + Sync {
-    /// Returns the name and the body of every record of this kind, in any order.
-    fn read_state(&self, kind: StateKind) -> Answer<'_, Vec<(String, String)>>;
+    /// Returns the name and the body of every record of this kind whose name begins with `prefix`, in any order. The cost does
+    /// not depend on the other records.
+    fn read_state<'a>(
+        &'a self,
+        kind: StateKind,
+        prefix: &'a str,
+    ) -> Answer<'a, Vec<(String, String)>>;
 
     /// Saves a record, or deletes it if `body` is `None`. The name is short, and both texts contain only ASCII characters.
     fn write_state<'a>(
@@ -52,12 +57,13 @@ impl dyn StateStore + '_ {
         self.write_state(kind, name, Some(&body), existing).await
     }
 
-    /// Reads the records of `kind` with their names, and skips those that cannot be decoded.
+    /// Reads records like [`StateStore::read_state`], and skips those that cannot be decoded.
     pub(crate) async fn load<T: DeserializeOwned>(
         &self,
         kind: StateKind,
+        prefix: &str,
     ) -> crate::Result<Vec<(String, T)>> {
-        let records = self.read_state(kind).await?.into_iter();
+        let records = self.read_state(kind, prefix).await?.into_iter();
         let decoded =
             records.filter_map(|(name, body)| Some((name, serde_json::from_str(&body).ok()?)));
         Ok(decoded.collect())

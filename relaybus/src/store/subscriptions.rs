@@ -180,15 +180,9 @@ impl Subscription {
         (self.details.left.as_ref()).is_some_and(|left| left.needs_answer)
     }
 
+    /// Whether the handler may run nothing. That includes its other types, because any key may lack an earlier event of this one.
     pub(crate) fn is_held(&self) -> bool {
         self.details.mark.is_some() || self.needs_answer()
-    }
-
-    /// Whether the hold extends to all deliveries of the handler. Any of its keys may lack an earlier event of a new type, so a
-    /// handler that already runs is held too, unless a long transaction delays the catch-up.
-    pub(crate) fn holds_handler(&self) -> bool {
-        let mark = self.details.mark.as_ref();
-        self.needs_answer() || mark.is_some_and(|mark| mark.is_new || mark.blocker.is_none())
     }
 }
 

@@ -332,7 +332,7 @@ impl Admin {
         let count = Count::Exact(left.map(|left| left.count).sum());
         plan.count = Some(count);
         let events: String = counted(count, "event", "events");
-        plan.summary = format!("{events} that had no handler when {handler} subscribed");
+        plan.summary = format!("{events} that were stored before {handler} subscribed");
         plan.notes.push(
             "a later backfill can still deliver them, until retention deletes them".to_owned(),
         );

@@ -125,8 +125,12 @@ impl Search<'_> {
         }
         let mut found: BTreeMap<(HandlerId, EventType), Left> = BTreeMap::new();
         let (mut after, mut late): (Option<String>, Option<HashSet<EventId>>) = (None, None);
+        let scan: Scan<'_> = match self.group.iter().any(|(_, mark)| mark.counts_handled) {
+            true => Scan::All,
+            false => Scan::Waiting(&types),
+        };
         loop {
-            for event in self.next_page(Scan::Waiting(&types), &mut after).await? {
+            for event in self.next_page(scan, &mut after).await? {
                 let late: &HashSet<EventId> = match &late {
                     Some(late) => late,
                     None => late.insert(self.late_events().await?),
@@ -134,7 +138,8 @@ impl Search<'_> {
                 for (one, mark) in self.takers(&event) {
                     let is_owed: bool = late.contains(&event.id)
                         || mark.since.is_some_and(|since| event.stored_at >= since);
-                    if is_open(mark) && waits_for(&event, mark) && !is_owed {
+                    if is_open(mark) && (mark.counts_handled || waits_for(&event, mark)) && !is_owed
+                    {
                         let left = found.entry((one.handler.clone(), one.event_type.clone()));
                         count(left.or_insert_with(|| none_like(&event, mark)), &event);
                     }
@@ -171,17 +176,14 @@ impl Search<'_> {
         .await
     }
 
-    /// The events that committed after the mark without a handler. They are owed, so they need no decision.
+    /// The events that committed after the mark without its deliveries. They are owed, so they need no decision.
     async fn late_events(&mut self) -> Result<HashSet<EventId>> {
         let (scan, mut after) = (Scan::CommittedAfter(&self.id.commits), None);
         let mut late: HashSet<EventId> = HashSet::new();
         loop {
             let events = self.next_page(scan, &mut after).await?.into_iter();
-            late.extend(
-                events
-                    .filter(|one| one.handlers.is_empty())
-                    .map(|one| one.id),
-            );
+            let owed = events.filter(|one| self.takers(one).next().is_some());
+            late.extend(owed.map(|one| one.id));
             if after.is_none() {
                 return Ok(late);
             }
@@ -268,7 +270,7 @@ impl Search<'_> {
 }
 
 fn waits_for(event: &EventSummary, mark: &Mark) -> bool {
-    event.is_received || !mark.only_received
+    event.handlers.is_empty() && (event.is_received || !mark.only_received)
 }
 
 fn none_like(event: &EventSummary, mark: &Mark) -> Left {

@@ -4,8 +4,8 @@
 //! subscription is *owed* every event of its type that commits after the mark. The first subscription of a type may also
 //! take the *waiting* events, which have never had a delivery. A *catch-up* adds the missing deliveries and clears the mark.
 //!
-//! **Invariant:** a subscription without a mark has a delivery for every stored event that it is owed. No delivery of a
-//! marked subscription runs, unless its event has no key and its handler already runs.
+//! **Invariant:** a subscription without a mark has a delivery for every stored event that it is owed. A worker that knows
+//! of a mark claims nothing for its handler.
 //!
 //! | Interleaving | Rule | Where |
 //! | --- | --- | --- |
@@ -13,7 +13,7 @@
 //! | A publisher sees the subscription before its mark is taken | The mark is taken before the subscription commits. | The store |
 //! | A publisher with an outdated cache commits behind the search | The catch-up advances the version, and waits for the open publishers. | `announce` |
 //! | A late event's follower has its delivery first | The worker holds the subscription, as it was before the claim was sent. | The dispatcher |
-//! | That follower has another type | The worker holds the whole handler. Beside a long transaction it holds only the new type, which can reorder a key. | The dispatcher |
+//! | That follower has another type | The worker holds the whole handler. | The dispatcher |
 //! | One first handler's delivery ends an event's waiting | All handlers of a mark get an event in one transaction, and their decisions are recorded before that. | `catch_up` |
 //! | A later subscription or a backfill ends it | Marks are served in order, and before a backfill of their types. | `catch_up`, `backfill` |
 //! | An owed event is purged, erased or handed over | Each of these completes the catch-up first. | Their callers |

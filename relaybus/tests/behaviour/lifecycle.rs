@@ -746,3 +746,44 @@ async fn a_publish_only_bus_becomes_ready_again_when_its_store_recovers() {
     assert_eq!(store.calls().count(), reads, "and then it is left alone");
     bus.stop().await.unwrap();
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_later_stop_with_an_earlier_deadline_shortens_the_shutdown() {
+    let seen = Seen::default();
+    let bus = memory().handler(endless(&seen)).build().unwrap();
+    bus.start().await.unwrap();
+    bus.publish_detached(note("a")).await.unwrap();
+    seen.until(1).await;
+    let later = async {
+        pass(secs(1)).await;
+        bus.stop_within(secs(2)).await.unwrap()
+    };
+    let (first, second) = tokio::join!(bus.stop(), later);
+    assert_eq!(first.unwrap(), second);
+    assert!(
+        second.graceful && (secs(2)..secs(3)).contains(&second.duration),
+        "{second:?}"
+    );
+}
+
+#[relaybus::consumer(Note, id = "asking")]
+async fn asking(_: Note, bus: relaybus::State<RelayBus>) -> relaybus::Result {
+    let receipt = bus.publish_detached(placed("o", 1)).without_key().await?;
+    bus.wait_for(&receipt, "answering", "5s").await.map(drop)
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_wait_that_times_out_in_a_handler_names_the_concurrency() {
+    let logged = Logged::capture();
+    let bus = memory()
+        .dispatcher(DispatcherOptions::default().concurrency(1))
+        .handlers(relaybus::handlers![asking])
+        .handler(Handler::new("answering", |_: Envelope<Placed>, _| async {}));
+    let bus = bus.build().unwrap();
+    bus.start().await.unwrap();
+    for text in ["a", "b"] {
+        bus.publish_detached(note(text)).await.unwrap();
+    }
+    bus.until_idle().await.unwrap();
+    assert_eq!(logged.with("`concurrency` below").len(), 1);
+}

@@ -35,8 +35,8 @@ mod subscriptions;
 mod timers;
 
 use customers::{
-    announcements, dead_letters, erasing_handlers, erasure, erasure_stress, erasure_work, give_up,
-    key_rate,
+    announcements, dead_letters, erasing_handlers, erasure, erasure_debts, erasure_stress,
+    erasure_work, give_up, key_rate,
 };
 use subscriptions::{again, joins, owed, questions, races, receivers, waiting};
 
@@ -65,6 +65,10 @@ macro_rules! on {
             owed::the_first_handler_of_a_type_gets_the_last_hour_without_a_question
             owed::a_later_handler_takes_no_event_that_the_first_one_left
             owed::a_handler_that_gains_a_type_gets_its_recent_events
+            owed::the_default_retention_spares_events_for_the_first_worker
+            owed::an_explicit_retention_or_a_subscription_ends_the_sparing
+            owed::a_changed_explicit_id_needs_a_hand_over
+            questions::a_handler_that_gains_a_version_late_leaves_its_events_to_status
             owed::a_new_id_repeats_no_event_of_the_old_one
             owed::start_neither_waits_for_transactions_nor_scans_events
             owed::a_restart_that_changes_nothing_makes_no_catch_up
@@ -107,6 +111,9 @@ macro_rules! on {
             again::a_rebuild_is_rejected_once_the_record_was_cleared_or_rewritten
             again::a_rebuild_that_is_interrupted_and_killed_repeats_each_event_once
             waiting::done_means_that_the_writes_are_visible_in_any_process
+            waiting::waiting_for_ones_own_transaction_or_handler_is_an_error
+            waiting::a_wait_does_not_depend_on_the_runtime_of_another
+            waiting::a_wait_outlasts_an_outage_before_it_knows_the_handler
             waiting::only_a_handled_delivery_is_done
             waiting::an_uncommitted_rolled_back_or_purged_event_is_not_done
             waiting::a_handler_must_take_the_event_and_is_not_done_while_it_catches_up
@@ -137,6 +144,11 @@ macro_rules! on {
             erasure_work::an_interrupted_erasure_is_shown_until_it_is_abandoned_or_repeated
             erasure_work::a_timeline_is_in_order_of_time_whoever_chose_the_ids
             erasure_work::a_timeline_and_an_erasure_read_in_proportion_to_the_keys_events
+            erasure_debts::an_event_that_waits_for_the_first_worker_is_unfinished_work
+            erasure_debts::an_event_that_awaits_an_answer_is_unfinished_work
+            erasure_debts::a_finished_action_keeps_no_message_filter
+            erasing_handlers::a_backfill_postpones_an_erasing_handler
+            erasing_handlers::an_erasing_handler_reads_only_the_markers_of_its_key
             erasing_handlers::two_handlers_erase_their_key_after_another_has_finished
             erasing_handlers::an_event_is_erased_when_its_last_eraser_has_completed
             erasing_handlers::a_full_erasure_covers_the_event_of_an_eraser_of_other_types
@@ -233,7 +245,8 @@ macro_rules! with_late_events {
             races::a_follower_does_not_overtake_a_late_event
             races::a_catch_up_waits_for_an_open_publisher_and_status_names_it
             races::the_mark_precedes_the_first_event_that_sees_the_subscription
-            races::only_the_keys_with_a_gained_type_wait_for_an_open_transaction
+            races::a_handler_that_gains_a_type_waits_for_a_long_transaction
+            races::a_drain_fails_if_a_transaction_holds_its_new_handler
             joins::a_join_after_the_mark_neither_hides_a_late_event_nor_revives_a_past_one
             $($more)*
         }

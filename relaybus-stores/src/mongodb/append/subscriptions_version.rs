@@ -25,7 +25,7 @@ use crate::mongodb::connection::commands::Query;
 use crate::mongodb::connection::server::{TIMEOUT, retry_read};
 use crate::mongodb::connection::{Collection, Connections, lock};
 use crate::mongodb::encoding::documents::number_at;
-use crate::mongodb::error::{UNAUTHORIZED, code_in, meta_error};
+use crate::mongodb::error::{NOT_STABLE, UNAUTHORIZED, code_in, meta_error};
 
 const LIFETIME: Duration = Duration::from_secs(2);
 /// A process that changes the subscriptions waits until every publisher's cached version of them has expired. It waits
@@ -96,7 +96,13 @@ impl SubscriptionsVersion {
         let ask = || async {
             let status = doc! { "connectionStatus": 1 };
             let asked = (self.connections).run("read the database user", TIMEOUT, status);
-            Ok(user_in(&asked.await?))
+            match asked.await {
+                // An unknown user differs from every known one.
+                Err(error) if code_in(&error) == Some(NOT_STABLE) => {
+                    Ok(Some(doc! { "user": "" }.into()))
+                }
+                status => Ok(user_in(&status?)),
+            }
         };
         self.user
             .get_or_try_init(|| Box::pin(retry_read(ask)))

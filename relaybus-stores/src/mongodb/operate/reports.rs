@@ -17,9 +17,17 @@ use crate::mongodb::encoding::documents::{long, number_at};
 const ALWAYS: Range<Timestamp> = Timestamp::EPOCH..Timestamp::MAX;
 
 impl StateStore for Operator {
-    fn read_state(&self, kind: StateKind) -> Answer<'_, Vec<(String, String)>> {
+    fn read_state<'a>(
+        &'a self,
+        kind: StateKind,
+        prefix: &'a str,
+    ) -> Answer<'a, Vec<(String, String)>> {
         self.with_query_permit(async move {
-            let all = Query::on(Collection::REPORTS, range_filter(kind as i32, ALWAYS));
+            let names = doc! { "$gte": prefix, "$lt": format!("{prefix}\x7f") };
+            let all = Query::on(
+                Collection::REPORTS,
+                doc! { "kind": kind as i32, "at": 0_i64, "name": names },
+            );
             let found = self.admin_commands().fetch(vec![all]).await?;
             let texts = found
                 .iter()

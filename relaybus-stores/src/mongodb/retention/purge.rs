@@ -79,10 +79,11 @@ impl Retention {
             purge_dead(commands, cutoff, limit, &mut purged).await?;
         }
         if let Some(cutoff) = request.completed_before.filter(|_| !purged.more) {
-            let events = old_events(commands, cursor, cutoff, limit).await?;
+            let mut events = old_events(commands, cursor, cutoff, limit).await?;
             cursor = events
                 .get(limit - 1)
                 .and_then(|row| Some((row.stored_at?.as_micros(), row.position)));
+            events.retain(|row| !(request.spares_waiting && row.handlers.is_empty()));
             purge_events(commands, events, cutoff, &mut purged).await?;
             purged.more = cursor.is_some();
         }

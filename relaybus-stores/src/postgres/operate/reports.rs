@@ -15,11 +15,17 @@ use crate::postgres::encoding::decode;
 const ALWAYS: Range<Timestamp> = Timestamp::EPOCH..Timestamp::MAX;
 
 impl StateStore for Operator {
-    fn read_state(&self, kind: StateKind) -> Answer<'_, Vec<(String, String)>> {
-        let binds = range_binds(kind as i16, ALWAYS).bind("limit", i64::MAX);
+    fn read_state<'a>(
+        &'a self,
+        kind: StateKind,
+        prefix: &'a str,
+    ) -> Answer<'a, Vec<(String, String)>> {
+        let binds = Binds::default()
+            .bind("kind", kind as i16)
+            .bind("prefix", prefix);
         let query = self.query(
             "read the state in the reports table",
-            &self.db.sql.read_reports,
+            &self.db.sql.read_state,
             binds,
         );
         self.answer(query.fetch(|row| Ok((row.try_get("name")?, row.try_get("body")?))))

@@ -45,7 +45,8 @@ impl Retention {
             self.purge_dead(before, limit, &mut purged).await?;
         }
         if let Some(before) = request.completed_before {
-            self.purge_events(before, limit, &mut purged).await?;
+            self.purge_events(before, request.spares_waiting, limit, &mut purged)
+                .await?;
         }
         self.db.schema.backfill_error_ids().await?;
         Ok(purged)
@@ -73,7 +74,7 @@ impl Retention {
             Some(found) => found,
             None => {
                 connection.set(SEARCHING).await?;
-                let binds = search_binds(before, slack);
+                let binds = search_binds(before, request.spares_waiting, slack);
                 let search = connection.rows(&self.db.sql.purge_candidates, binds);
                 Candidates::read(before, &search.await?)?
             }
@@ -126,12 +127,13 @@ impl Retention {
     async fn purge_events(
         &self,
         before: Timestamp,
+        spares_waiting: bool,
         limit: usize,
         purged: &mut Purged,
     ) -> Result<()> {
         let mut found: Candidates = match self.resume_purge(before) {
             Some(found) => found,
-            None => self.search_expired(before).await?,
+            None => self.search_expired(before, spares_waiting).await?,
         };
         let mut left: usize = limit;
         while left > 0 && !found.is_empty() {
@@ -152,8 +154,8 @@ impl Retention {
         Ok(())
     }
 
-    async fn search_expired(&self, before: Timestamp) -> Result<Candidates> {
-        let binds: Binds = search_binds(before, self.slack_seconds().await?);
+    async fn search_expired(&self, before: Timestamp, spares_waiting: bool) -> Result<Candidates> {
+        let binds: Binds = search_binds(before, spares_waiting, self.slack_seconds().await?);
         let tx = self.db.connections.internal(PURGING).await?;
         let search =
             query(&self.db.sql.purge_candidates, binds).persistent(self.db.connections.prepared());
@@ -193,9 +195,10 @@ impl Retention {
     }
 }
 
-fn search_binds(before: Timestamp, slack: f64) -> Binds {
+fn search_binds(before: Timestamp, spares_waiting: bool, slack: f64) -> Binds {
     Binds::default()
         .bind("before", Time::from(before))
         .bind("slack", slack)
         .bind("limit", MAX_CANDIDATES as i64)
+        .bind("spares_waiting", spares_waiting)
 }

@@ -322,7 +322,8 @@ pub(super) const REVISIONS: &[&[Step]] = &[
 /// also compares the timeline: see `settle/complete`. They only save time, so they do not change the revision. The
 /// database stores their text, and no upgrade replaces that. Do not edit the files or the replacements.
 ///
-/// The last statement adds the limits on source and nesting to the stored `publish` function, and keeps its attributes.
+/// The last statement adds the limits on source and nesting, and the check for an omitted key, to the stored `publish` function.
+/// It keeps the function's attributes.
 pub(super) static OPTIONAL_FUNCTIONS: LazyLock<String> = LazyLock::new(|| {
     let general = include_str!("../sql/complete_function.sql").trim_ascii_end();
     let by_id = include_str!("../sql/complete_by_id_functions.sql").trim_ascii_end();

@@ -333,6 +333,9 @@ ON CONFLICT (kind, at, name) DO {#replace}UPDATE SET body = EXCLUDED.body{/repla
 -- name: read_reports
 SELECT at, name, body FROM {reports} WHERE kind = :kind AND at >= :from AND at < :to ORDER BY at DESC, name DESC LIMIT :limit
 
+-- name: read_state
+SELECT name, body FROM {reports} WHERE kind = :kind AND at = 'epoch' AND name >= :prefix AND name < :prefix::text || chr(127)
+
 -- name: report_time
 SELECT at FROM {reports} WHERE kind = :kind ORDER BY at DESC OFFSET :newer LIMIT 1
 

@@ -74,7 +74,7 @@ pub struct PgTransaction {
     pooled: Checkout<PooledTransaction>,
     /// Keeps the connection for a few milliseconds after the commit, so that the next transaction can skip the pool.
     /// Only used on the store's own pool, without a connection pooler.
-    reusable_connections: Arc<ReusableConnections>,
+    reusable_connections: Option<Arc<ReusableConnections>>,
     state: CommitState,
 }
 
@@ -160,11 +160,15 @@ impl Transactions {
         let share = self.pool_quotas.transaction(options).await?;
         // A *guarded* connection is read-only outside this transaction, so that writes fail instead of autocommitting
         // if the application ends the transaction early. That is safe only if the store has the server session to
-        // itself: on its own pool, and not behind a connection pooler.
-        let is_guarded =
-            self.db.connections.owns_pool() && self.db.connections.link().features().settings;
+        // itself, so not behind a connection pooler.
+        let is_guarded: bool = self.db.connections.link().features().settings;
+        let is_reused: bool = is_guarded && self.db.connections.owns_pool();
         let modes = isolation_text(options);
-        let settings = settings_text(options, self.db.connections.link().server().version) + more;
+        let mut settings =
+            settings_text(options, self.db.connections.link().server().version) + more;
+        if !is_reused {
+            settings += &self.db.connections.liveness_settings("LOCAL");
+        }
         let origin = Origin::now();
         let (pooled, chain) = if is_guarded {
             let text = match modes {
@@ -176,15 +180,15 @@ impl Transactions {
                 format!("BEGIN READ WRITE{modes}; {settings}"),
                 Some(format!("BEGIN; {text}")),
             );
-            let permit = self.reusable_connections.permit().await;
-            let mut pooled = self.begin_guarded(&text).await?;
-            pooled.permit = permit;
-            (pooled, chain)
+            match is_reused {
+                true => (self.begin_reused(&text).await?, chain),
+                false => (
+                    self.begin_on_pool(format!("BEGIN; {text}"), true).await?,
+                    chain,
+                ),
+            }
         } else {
-            let begin = format!(
-                "BEGIN{modes}; {settings}{}",
-                self.db.connections.liveness_settings("LOCAL")
-            );
+            let begin = format!("BEGIN{modes}; {settings}");
             (
                 self.begin_on_pool(begin.clone(), false).await?,
                 Chain::new(begin, None),
@@ -198,15 +202,17 @@ impl Transactions {
         let chain = chains.then_some(chain);
         Ok(PgTransaction {
             pooled,
-            reusable_connections: Arc::clone(&self.reusable_connections),
+            reusable_connections: is_reused.then(|| Arc::clone(&self.reusable_connections)),
             state: CommitState::new(self, options, chain, is_guarded, share, origin),
         })
     }
 
-    async fn begin_guarded(&self, text: &str) -> Result<Checkout<PooledTransaction>> {
+    async fn begin_reused(&self, text: &str) -> Result<Checkout<PooledTransaction>> {
+        let permit = self.reusable_connections.permit().await;
         if let Some(mut pooled) = self.reusable_connections.take() {
             pooled.is_empty = false;
             if pooled.open.send(text).await.is_ok() {
+                pooled.permit = permit;
                 return Ok(pooled);
             }
             // Close the connection, which may be silent.
@@ -217,8 +223,11 @@ impl Transactions {
             true => self.db.connections.liveness_settings("SESSION"),
             false => String::new(),
         };
-        self.begin_on_pool(format!("BEGIN{liveness}; {text}"), true)
-            .await
+        let mut pooled = self
+            .begin_on_pool(format!("BEGIN{liveness}; {text}"), true)
+            .await?;
+        pooled.permit = permit;
+        Ok(pooled)
     }
 
     async fn begin_on_pool(
@@ -319,8 +328,8 @@ impl Commits for PgTransaction {
 
     async fn release(mut self, is_usable: bool) {
         self.pooled.is_empty = is_usable;
-        if is_usable && self.state.is_guarded {
-            self.reusable_connections.put(self.pooled);
+        if is_usable && let Some(reusable) = &self.reusable_connections {
+            reusable.put(self.pooled);
         }
     }
 }

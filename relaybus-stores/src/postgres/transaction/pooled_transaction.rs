@@ -1,7 +1,7 @@
 //! Holds the sqlx pool connection of a transaction that the store has opened, and cleans it up before it returns to the
 //! pool.
 //!
-//! If the store created the pool and no connection pooler is in use, the connection is *guarded*: it is read-only
+//! Unless a connection pooler is in use, the connection is *guarded*: it is read-only
 //! outside the store's transaction. If that transaction ends early, the application's later writes fail instead of
 //! committing one by one.
 //!

@@ -15,10 +15,16 @@ use crate::sqlite::encoding::args::{Binds, JsonText, integer, json_array};
 const ALWAYS: Range<Timestamp> = Timestamp::EPOCH..Timestamp::MAX;
 
 impl StateStore for Operator {
-    fn read_state(&self, kind: StateKind) -> Answer<'_, Vec<(String, String)>> {
-        let binds = range_binds(kind as i64, ALWAYS).with("limit", i64::MAX);
-        let read = |row: &SqliteRow| Ok((row.try_get(1)?, row.try_get(2)?));
-        Box::pin(self.fetch(&self.db.sql.operate.reports, binds, read))
+    fn read_state<'a>(
+        &'a self,
+        kind: StateKind,
+        prefix: &'a str,
+    ) -> Answer<'a, Vec<(String, String)>> {
+        let binds = Binds::default()
+            .with("kind", kind as i64)
+            .with("prefix", prefix.to_owned());
+        let read = |row: &SqliteRow| Ok((row.try_get(0)?, row.try_get(1)?));
+        Box::pin(self.fetch(&self.db.sql.operate.state, binds, read))
     }
 
     fn write_state<'a>(

@@ -77,7 +77,9 @@ impl Retention {
         let left = limit - usize::try_from(purged.dead).unwrap_or(limit).min(limit);
         match request.completed_before {
             Some(before) if left > 0 => {
-                let mut deletes = self.old_events(before, left).await?;
+                let mut deletes = self
+                    .old_events(before, request.spares_waiting, left)
+                    .await?;
                 if let Some(after) = deletes.cursor.filter(|_| deletes.more && deletes.is_recent) {
                     deletes.cursor = Some(self.skip_recent(after, before).await?);
                 }
@@ -112,7 +114,9 @@ impl Retention {
             deletes = self.old_dead(before, limit).await?;
         }
         match request.completed_before {
-            Some(before) if deletes.calls.is_empty() => self.old_events(before, limit).await,
+            Some(before) if deletes.calls.is_empty() => {
+                self.old_events(before, request.spares_waiting, limit).await
+            }
             Some(_) => Ok(Deletes {
                 more: true,
                 ..deletes
@@ -149,7 +153,12 @@ impl Retention {
         })
     }
 
-    async fn old_events(&self, before: Timestamp, limit: usize) -> Result<Deletes> {
+    async fn old_events(
+        &self,
+        before: Timestamp,
+        spares_waiting: bool,
+        limit: usize,
+    ) -> Result<Deletes> {
         let after = self.purge_cursor.load(Ordering::Relaxed);
         let binds = Binds::default()
             .with("before", before.as_micros())
@@ -165,7 +174,8 @@ impl Retention {
             .await?;
         let old = range
             .iter()
-            .filter_map(|(seq, handlers, _)| Some((*seq, handlers.as_deref()?)));
+            .filter_map(|(seq, handlers, _)| Some((*seq, handlers.as_deref()?)))
+            .filter(|(_, handlers)| !(spares_waiting && *handlers == "[]"));
         let call = |some: &[(i64, &str)]| {
             let events = some
                 .iter()

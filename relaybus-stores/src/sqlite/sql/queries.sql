@@ -239,6 +239,9 @@ number, body, steps, count, finished
 -- name: reports
 SELECT at, name, body FROM {reports} WHERE kind = :kind AND at >= :since AND at < :until ORDER BY at DESC LIMIT :limit + 0;
 
+-- name: state
+SELECT name, body FROM {reports} WHERE kind = :kind AND at = 0 AND name >= :prefix AND name < :prefix || char(127);
+
 -- name: put_reports
 -- Stores workers' status reports and metrics for the admin tools. `rows` is a JSON list of `[kind, at, name, body]`.
 INSERT INTO {reports} (kind, at, name, body) SELECT value ->> 0, value ->> 1, value ->> 2, value ->> 3 FROM json_each(:rows) WHERE true

@@ -5,6 +5,7 @@
 //! | Interleaving | Rule |
 //! | --- | --- |
 //! | Another handler has work on the key | The caller is postponed, before anything is scanned or recorded in the audit log. |
+//! | A backfill may add work on the key | The same. |
 //! | Two handlers erase the key | Each stores a marker before it is postponed, and does not wait for a marked delivery. |
 //! | Deliveries behind the caller are claimed in its run | The caller is postponed once. If the store claims the same run again, one attempt fails, because a retry runs alone. |
 //! | Another eraser covers fewer types | Each erasure marks every covered event that it leaves, whichever eraser has it. |
@@ -72,7 +73,11 @@ impl Admin {
         if scope.own.is_empty() {
             return Ok(false);
         }
-        let markers = self.markers().await?.into_iter().map(|(_, marker)| marker);
+        if scope.debts.is_backfilling(|name| scope.has_type(name)) {
+            return Ok(true);
+        }
+        let markers = self.markers(&prefix_of(&scope.key)).await?;
+        let markers = markers.into_iter().map(|(_, marker)| marker);
         scope.erasers.extend(
             markers
                 .filter(|one| one.key == scope.key)
@@ -116,7 +121,7 @@ impl Admin {
 
     /// Erases the events of the erasers that have completed, and deletes their markers.
     pub(crate) async fn finish_erasures(&self) -> Result {
-        for (name, marker) in self.markers().await? {
+        for (name, marker) in self.markers("").await? {
             let is_over: bool = match marker.has_erased {
                 true => {
                     self.erase_finished(std::slice::from_ref(marker.delivery.event_id()))
@@ -135,13 +140,14 @@ impl Admin {
         Ok(())
     }
 
-    async fn markers(&self) -> Result<Vec<(String, Marker)>> {
-        self.store.state().load(StateKind::Erasure).await
+    async fn markers(&self, prefix: &str) -> Result<Vec<(String, Marker)>> {
+        self.store.state().load(StateKind::Erasure, prefix).await
     }
 
     /// Each state has its own record, so that neither a retry nor a purge can undo `has_erased`.
     pub(super) async fn mark(&self, key: &OrderingKey, own: &Delivery, has_erased: bool) -> Result {
-        let name = format!("{:016x} {has_erased}", stable_hash(&own.id.to_string()));
+        let delivery: u64 = stable_hash(&own.id.to_string());
+        let name = format!("{}{delivery:016x} {has_erased}", prefix_of(key));
         let marker = Marker {
             key: key.clone(),
             delivery: own.id.clone(),
@@ -152,4 +158,9 @@ impl Admin {
             .save(StateKind::Erasure, &name, &marker, Existing::Keep)
             .await
     }
+}
+
+/// The beginning of the names of a key's markers.
+fn prefix_of(key: &OrderingKey) -> String {
+    format!("{:016x} ", stable_hash(key.as_str()))
 }

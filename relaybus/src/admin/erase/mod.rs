@@ -20,6 +20,7 @@
 //! | An operator pauses the key | That pause replaces the erasure's, and the store lets the erasure end only its own. |
 //! | The process dies | The action continues with a new round and the recorded cutoff. So does any later erasure of the key. |
 
+mod debts;
 mod handlers;
 mod scope;
 mod stop;
@@ -29,6 +30,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
+use self::debts::Debts;
 use self::scope::Scope;
 use self::work::Work;
 use super::action::Action;
@@ -38,7 +40,7 @@ use super::words::{exactly, number};
 use crate::clock::Timestamp;
 use crate::error::{Error, Result};
 use crate::event::{EventId, OrderingKey};
-use crate::store::operate::{Change, Delivery, Record};
+use crate::store::operate::{Change, Delivery, Record, StoredEvent};
 use crate::store::{DeliveryId, DeliveryStatus, EraseRequest, is_erased};
 use crate::text::ascii_json;
 
@@ -174,6 +176,7 @@ impl Run<'_> {
         for _ in 0..MAX_ROUNDS {
             // A new subscription may be owed events that look finished.
             admin.catch_up(|_| true).await?;
+            self.scope.debts = Debts::read(admin).await?;
             if self.scope.discard && self.scope.own.is_empty() {
                 self.stop_key(claimed.as_ref()).await?;
             }
@@ -312,7 +315,11 @@ impl Run<'_> {
             return Ok(false);
         }
         while let Some(page) = self.next_page(&mut after).await? {
-            if page.has_follow_up || !page.deliveries.is_empty() {
+            let is_owed = |event: &StoredEvent| !self.scope.debts.creditors(event).is_empty();
+            if page.has_follow_up
+                || !page.deliveries.is_empty()
+                || !self.scope.discard && page.events.iter().any(is_owed)
+            {
                 return Ok(false);
             }
             for eraser in &page.spared {

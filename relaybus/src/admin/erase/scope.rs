@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use super::debts::Debts;
 use crate::admin::action::Action;
 use crate::admin::handle::Admin;
 use crate::admin::key_scan::KeyPage;
@@ -19,6 +20,7 @@ pub(super) struct Scope {
     /// Empty for all types.
     pub(super) types: Vec<EventType>,
     pub(super) discard: bool,
+    pub(super) debts: Debts,
     /// The cutoff.
     pub(super) until: Timestamp,
     /// The deliveries with this key that the calling handler is running.
@@ -62,6 +64,7 @@ impl Admin {
             key,
             types,
             discard,
+            debts: Debts::read(self).await?,
             until: Timestamp::MAX,
             blocked: BTreeSet::new(),
             scanned: 0,

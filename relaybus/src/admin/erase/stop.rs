@@ -30,7 +30,8 @@ impl Run<'_> {
     /// `outside` is a claimed delivery that is not in its key's order.
     pub(super) async fn stop_key(&mut self, outside: Option<&DeliveryId>) -> Result {
         let (admin, since) = (self.admin, self.admin.now().await?);
-        let mut first_expiries: HashMap<String, Timestamp> = HashMap::new();
+        // For each session: its first expiry, and when its lease was last seen to be valid.
+        let mut seen: HashMap<String, (Timestamp, Timestamp)> = HashMap::new();
         loop {
             let mut lines: Vec<Line> = admin.lines_of(&self.scope.key).await?;
             lines.retain(|line| self.scope.has_work_in(&line.page));
@@ -51,10 +52,12 @@ impl Run<'_> {
                 else {
                     continue;
                 };
-                let first: Timestamp = *first_expiries
-                    .entry(session.owner.clone())
-                    .or_insert(session.expires_at);
-                if now.since(session.expires_at.max(since)) >= GRACE {
+                let (first, valid_at) =
+                    (seen.entry(session.owner.clone())).or_insert((session.expires_at, now));
+                if session.expires_at > now {
+                    *valid_at = now;
+                }
+                if now.since(*valid_at) >= GRACE {
                     ends.push(Change::EndSession(session.owner.clone()));
                 } else if now.since(since) >= MAX_WAIT && session.expires_at > first.after(WAIT) {
                     let (id, number) = (&head.id, self.record.number);

@@ -23,6 +23,8 @@ pub(super) struct Work {
     pub(super) timers: Vec<String>,
     pub(super) pending: u64,
     pub(super) dead: u64,
+    /// The deliveries that do not exist yet. Erasing their events cancels them.
+    owed: u64,
     /// How many of the deliveries are of [`DeadLettered`] events.
     pub(super) announcements: u64,
     /// A claimed delivery that is outside its key's order, where no listing of the key shows it.
@@ -40,11 +42,13 @@ enum Kind {
     Pending(HandlerId),
     Dead(HandlerId),
     Timer,
+    /// `None` stands for the store's first handler.
+    Owed(Option<HandlerId>),
 }
 
 impl Work {
     pub(super) fn total(&self) -> u64 {
-        self.pending + self.dead + self.timers.len() as u64
+        self.pending + self.dead + self.owed + self.timers.len() as u64
     }
 
     /// Adds the covered timers of one page, and returns the cursor of the next.
@@ -71,6 +75,13 @@ impl Work {
             match is_erased(event) {
                 true => self.erased += 1,
                 false => *self.events.entry(event.event_type.clone()).or_default() += 1,
+            }
+        }
+        for event in &page.events {
+            for handler in scope.debts.creditors(event) {
+                let kind = (event.envelope.event_type.clone(), Kind::Owed(handler));
+                *self.kinds.entry(kind).or_default() += 1;
+                self.owed += 1;
             }
         }
         for delivery in &page.deliveries {
@@ -103,6 +114,9 @@ impl Work {
                 ),
                 Kind::Dead(handler) => ("dead letter", "dead letters", Some(handler)),
                 Kind::Timer => ("timer", "timers", None),
+                Kind::Owed(handler) => {
+                    ("undelivered event", "undelivered events", handler.as_ref())
+                }
             };
             let handler: String = handler.map(|id| format!(" for `{id}`")).unwrap_or_default();
             format!("{} of `{event_type}`{handler}", exactly(*count, one, many))
@@ -142,7 +156,7 @@ impl Admin {
             ": {}, {} and {}",
             counted(count(work.events.values().sum()), "event", "events"),
             counted(
-                count(work.pending + work.dead),
+                count(work.pending + work.dead + work.owed),
                 "unfinished or dead delivery",
                 "unfinished or dead deliveries"
             ),

@@ -11,9 +11,11 @@ use crate::clock::Timestamp;
 use crate::engine::implicit_key;
 use crate::error::Result;
 use crate::handler_id::HandlerId;
+use crate::reports::HOUR;
+use crate::store::MAX_PAGE;
 use crate::store::operate::Listing;
 use crate::store::subscription_details::{Left, Mark};
-use crate::store::subscriptions::Subscription;
+use crate::store::subscriptions::{Scan, Subscription};
 
 /// A catch-up normally ends sooner.
 const SLOW_CATCH_UP: Duration = Duration::from_secs(3);
@@ -28,6 +30,9 @@ impl Admin {
     ) -> Result<Vec<Problem>> {
         let mut problems: Vec<Problem> = Vec::new();
         let all: Vec<Subscription> = self.subscriptions().await?;
+        if all.is_empty() && handlers.iter().all(|view| view.workers.is_empty()) {
+            problems.extend(self.without_first_worker(now).await?);
+        }
         for own in all.chunk_by(|one, other| one.handler == other.handler) {
             let handler: &HandlerId = &own[0].handler;
             let mut marks = own.iter().filter_map(|one| one.details.mark.as_ref());
@@ -43,6 +48,23 @@ impl Admin {
             }
         }
         Ok(problems)
+    }
+
+    /// Reports events that have waited for more than an hour in a store without subscriptions. They are the first of a scan.
+    async fn without_first_worker(&self, now: Timestamp) -> Result<Option<Problem>> {
+        let first = (self.subscription_store()).scan_events(Scan::All, None, MAX_PAGE);
+        let waiting = (first.await?.items.into_iter()).filter(|one| {
+            one.handlers.is_empty() && !one.is_erased && now.since(one.stored_at) > HOUR
+        });
+        Ok(waiting.min_by_key(|one| one.stored_at).map(|oldest| {
+            let detail = format!(
+                "No handler has subscribed, and an event of type {} has waited since {}. Start a worker. The default retention keeps the events until then.",
+                oldest.event_type,
+                time(oldest.stored_at, now)
+            );
+            let headline: String = "Events wait for their first worker".to_owned();
+            Problem::new(Cause::WorkersDown, headline, detail, "subscriptions")
+        }))
     }
 
     /// Reports the events that one handler has left, while it needs an answer or the newest of them is still stored.
@@ -70,7 +92,7 @@ impl Admin {
             handler: handler.clone(),
         };
         let mut detail = format!(
-            "{events} of type {} had no handler when it subscribed, the oldest from {}. To deliver its events from that time on, run `{}`. To skip them, run `{}`.",
+            "{events} of type {} did not reach it, because it subscribed later. The oldest is from {}. To deliver its events from that time on, run `{}`. To skip them, run `{}`.",
             types.join(", "),
             time(oldest_at, now),
             take.command(),
@@ -109,15 +131,11 @@ impl Admin {
 }
 
 fn catching_up(handler: &HandlerId, mark: &Mark) -> Problem {
-    let held: &str = match mark.is_new || mark.blocker.is_none() {
-        true => "It runs nothing",
-        false => "The keys that have an event of its new type wait",
-    };
     let detail: String = match &mark.blocker {
         Some(blocker) => format!(
-            "{held} until {blocker} has ended, because that transaction may have published events for it."
+            "It runs nothing until {blocker} has ended, because that transaction may have published events for it."
         ),
-        None => format!("{held} until a worker has added the events that it is owed."),
+        None => "It runs nothing until a worker has added the events that it is owed.".to_owned(),
     };
     Problem::of_handler(
         Cause::Held,

@@ -206,10 +206,20 @@ impl AdminStore for MemoryParts {
 }
 
 impl StateStore for MemoryParts {
-    fn read_state(&self, kind: StateKind) -> Answer<'_, Vec<(String, String)>> {
+    fn read_state<'a>(
+        &'a self,
+        kind: StateKind,
+        prefix: &'a str,
+    ) -> Answer<'a, Vec<(String, String)>> {
         self.answer(move |state| {
+            let from = state
+                .durable
+                .entry(kind)
+                .or_default()
+                .range(prefix.to_owned()..);
+            let found = from.take_while(|(name, _)| name.starts_with(prefix));
             Ok(Vec::from_iter(
-                state.durable.entry(kind).or_default().clone(),
+                found.map(|(name, body)| (name.clone(), body.clone())),
             ))
         })
     }

@@ -181,7 +181,7 @@ impl<I: Interceptor> SubscriptionStore for Through<I> {
 impl<I: Interceptor> StateStore for Through<I> {
     forward! {
         Part::State => state;
-        fn read_state(kind: StateKind) -> Vec<(String, String)>;
+        fn read_state(kind: StateKind, prefix: &'a str) -> Vec<(String, String)>;
         fn write_state(kind: StateKind, name: &'a str, body: Option<&'a str>, existing: Existing)
             -> ();
     }

@@ -6,7 +6,7 @@ use relaybus::store::{Intercepted, Interceptor, Part};
 use relaybus::{EventBatch, RelayBus};
 
 use super::{PLACED, SHIPPED, Service, recording, started};
-use crate::kit::{deliveries, pass, placed, secs, shipped};
+use crate::kit::{pass, placed, secs, shipped};
 
 /// Counts the changes of the subscriptions' version, each of which begins a wait for transactions.
 #[derive(Default)]
@@ -26,41 +26,6 @@ impl Interceptor for Announcements {
 }
 
 #[tokio::test(start_paused = true)]
-async fn only_the_keys_with_an_event_of_its_new_type_wait_for_a_running_handler() {
-    let service = Service::new();
-    service.subscribe("h", &[SHIPPED]).await;
-    let api = service.api();
-    let mut open = api.begin().await.unwrap();
-    let first = api
-        .publish(open.store_transaction(), placed("held", 1))
-        .await
-        .unwrap()
-        .id;
-    let (handler, handled) = recording("h", &[PLACED, SHIPPED]);
-    let worker = started(service.builder().handler(handler)).await;
-    // relaybus-lint: allow(publish_detached): the open transaction stands for another process
-    let waiting = api.publish_detached(placed("waits", 2)).await.unwrap().id;
-    // relaybus-lint: allow(publish_detached): the open transaction stands for another process
-    let free = api.publish_detached(shipped("free")).await.unwrap().id;
-    pass(secs(60)).await;
-    let ids = || Vec::from_iter(handled.all().into_iter().map(|event| event.id));
-    assert_eq!(ids(), std::slice::from_ref(&free));
-    let need = api.admin().needs().await.unwrap().remove(0);
-    assert!(
-        need.detail
-            .contains("until the in-memory transaction 1 has ended"),
-        "{need:?}"
-    );
-    assert_eq!(deliveries(&api).await[0].attempts, 0);
-    open.commit().await.unwrap();
-    let second = api.publish_detached(placed("held", 3)).await.unwrap().id;
-    worker.until_idle().await.unwrap();
-    let mut of_key = ids();
-    of_key.retain(|id| *id != free && *id != waiting);
-    assert_eq!((handled.count(), of_key), (4, vec![first, second]));
-}
-
-#[tokio::test(start_paused = true)]
 async fn a_late_event_of_a_new_type_is_not_overtaken_by_one_of_an_old_type() {
     let service = Service::new();
     service.subscribe("h", &[SHIPPED]).await;
@@ -76,7 +41,7 @@ async fn a_late_event_of_a_new_type_is_not_overtaken_by_one_of_an_old_type() {
     let (handler, handled) = recording("h", &[PLACED, SHIPPED]);
     let worker = started(service.builder().handler(handler)).await;
     open.commit().await.unwrap();
-    pass(secs(2)).await;
+    pass(secs(60)).await;
     slow.rollback().await.unwrap();
     worker.until_idle().await.unwrap();
     let ids = Vec::from_iter(handled.all().into_iter().map(|event| event.id));
@@ -132,7 +97,12 @@ async fn a_drain_beside_another_process_s_transaction_runs_the_other_handlers() 
     publish.await.unwrap();
     let job = service.builder().handler(recording("known", &[SHIPPED]).0);
     let job = job.handler(recording("new", &[PLACED]).0).build().unwrap();
-    assert_eq!(job.drain().await.unwrap(), 1);
+    let error: String = job.drain().await.unwrap_err().to_string();
+    assert!(
+        error.contains("waits for the in-memory transaction"),
+        "{error}"
+    );
+    assert_eq!(service.pending().await, 0);
     open.commit().await.unwrap();
     pass(secs(10)).await;
     assert_eq!(job.drain().await.unwrap(), 1);
@@ -148,31 +118,12 @@ async fn a_started_bus_drains_beside_its_own_open_transaction() {
     publish.await.unwrap();
     worker.start().await.unwrap();
     tokio::select! {
-        attempts = worker.drain() => assert_eq!(attempts.unwrap(), 0),
+        attempts = worker.drain() => assert!(attempts.is_err()),
         () = pass(secs(10)) => panic!("the drain waits for its caller's transaction"),
     }
     open.commit().await.unwrap();
     worker.drain().await.unwrap();
     assert_eq!(handled.count(), 1);
-}
-
-#[tokio::test(start_paused = true)]
-async fn a_drain_beside_a_long_transaction_runs_the_old_types_of_a_handler_that_gains_one() {
-    let service = Service::new();
-    service.subscribe("h", &[SHIPPED]).await;
-    let api = service.api();
-    let mut open = api.begin().await.unwrap();
-    let publish = api.publish(open.store_transaction(), placed("held", 1));
-    publish.await.unwrap();
-    let job = service
-        .builder()
-        .handler(recording("h", &[PLACED, SHIPPED]).0);
-    let job = job.build().unwrap();
-    let mut own = job.begin().await.unwrap();
-    let publish = job.publish(own.store_transaction(), shipped("free"));
-    publish.await.unwrap();
-    own.commit().await.unwrap();
-    assert_eq!(job.drain().await.unwrap(), 1);
 }
 
 #[tokio::test(start_paused = true)]

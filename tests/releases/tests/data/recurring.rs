@@ -25,7 +25,7 @@ pub(crate) async fn continue_schedule(dump: &RelayBus) {
 
     let copy = MemoryStore::new();
     let (from, to) = (&dump.store().parts().state, &copy.parts().state);
-    for (name, body) in from.read_state(StateKind::Recurring).await.unwrap() {
+    for (name, body) in from.read_state(StateKind::Recurring, "").await.unwrap() {
         let copied = to.write_state(StateKind::Recurring, &name, Some(&body), Existing::Replace);
         copied.await.unwrap();
     }

@@ -110,7 +110,7 @@ impl Site {
     /// Reads the cursor as release 0.12.0 does, and returns its age in minutes.
     async fn cursor(&self) -> u64 {
         let state = &self.store.parts().state;
-        let records = state.read_state(StateKind::Announced).await.unwrap();
+        let records = state.read_state(StateKind::Announced, "").await.unwrap();
         assert_eq!(records.len(), 1);
         let cursor: Timestamp = serde_json::from_str(&records[0].1).unwrap();
         self.ago(0).await.since(cursor).as_secs() / 60

@@ -4,9 +4,11 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::SeqCst};
 
 use relaybus::admin::{Action, Actor};
-use relaybus::store::AnyStore;
+use relaybus::store::operate::Existing;
+use relaybus::store::{AnyStore, EventStore, Intercepted, Interceptor, Part, StateKind};
 use relaybus::{
-    DeadLettered, DeliveryOutcome, Envelope, Error, Event, EventBatch, Handler, RelayBus, Result,
+    Backfill, DeadLettered, DeliveryOutcome, Envelope, Error, Event, EventBatch, Handler, RelayBus,
+    Result,
 };
 use relaybus_tests::database::TestDatabase;
 use relaybus_tests::deployment::start;
@@ -359,4 +361,85 @@ pub(crate) async fn a_batch_handler_erases_its_keys_and_a_transactional_one_is_r
         .iter()
         .filter_map(|one| one.error.as_ref());
     assert!(errors.any(|error| error.message.contains("without `transactional`")));
+}
+
+/// Keeps a backfill unfinished.
+struct Unscannable;
+
+impl Interceptor for Unscannable {
+    async fn call<'a, T: Send + 'a>(
+        &'a self,
+        _: Part,
+        name: &'static str,
+        work: impl Future<Output = Result<T>> + Send + 'a,
+    ) -> Result<T> {
+        match name {
+            "scan_events" => Err(Error::store_retryable("the scan failed", "a test")),
+            _ => work.await,
+        }
+    }
+}
+
+pub(crate) async fn a_backfill_postpones_an_erasing_handler(database: &TestDatabase) {
+    let (store, postponed): (AnyStore, Arc<AtomicUsize>) = (store(database).await, Arc::default());
+    let privacy = eraser(
+        "privacy",
+        &store,
+        Action::erase_key(key("gone")),
+        &postponed,
+    );
+    let bus: RelayBus = RelayBus::builder(store.clone())
+        .handler(privacy)
+        .build()
+        .unwrap();
+    bus.drain().await.unwrap();
+    bus.publish_detached(hook("gone", "gone-secret"))
+        .await
+        .unwrap();
+    let hooks = Handler::new("hooks", |_: Envelope<HookDue>, _| async {}).backfill(Backfill::All);
+    let stuck = RelayBus::builder(Intercepted::new(store.clone(), Unscannable)).handler(hooks);
+    stuck.build().unwrap().drain().await.unwrap_err();
+    bus.publish_detached(closed()).await.unwrap();
+    bus.drain().await.unwrap();
+    assert!(postponed.load(SeqCst) > 0);
+    assert!(
+        !timeline(&bus, "gone")
+            .await
+            .events
+            .iter()
+            .any(|one| one.is_erased)
+    );
+}
+
+/// The planted marker lacks the key's prefix. It would spare the CRM's delivery, if the erasure read it.
+pub(crate) async fn an_erasing_handler_reads_only_the_markers_of_its_key(database: &TestDatabase) {
+    let (store, postponed): (AnyStore, Arc<AtomicUsize>) = (store(database).await, Arc::default());
+    let privacy = eraser(
+        "privacy",
+        &store,
+        Action::erase_key(key("gone")),
+        &postponed,
+    );
+    let crm = Handler::new("crm", |_: Envelope<AccountClosed>, _| async {});
+    RelayBus::builder(store.clone())
+        .handler(crm)
+        .build()
+        .unwrap()
+        .drain()
+        .await
+        .unwrap();
+    let bus: RelayBus = RelayBus::builder(store.clone())
+        .handler(privacy)
+        .build()
+        .unwrap();
+    bus.drain().await.unwrap();
+    bus.publish_detached(closed()).id("e").await.unwrap();
+    let (state, marker) = (
+        &store.parts().state,
+        r#"{"key":"gone","delivery":"crm#e","hasErased":false}"#,
+    );
+    let written = state.write_state(StateKind::Erasure, "other", Some(marker), Existing::Keep);
+    written.await.unwrap();
+    bus.drain().await.unwrap();
+    assert!(postponed.load(SeqCst) > 0);
 }

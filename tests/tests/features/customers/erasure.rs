@@ -329,7 +329,7 @@ pub(crate) async fn a_timeline_and_an_erasure_find_a_key_in_every_window(databas
     assert!(database.is_memory() || rare.scanned as usize + 10_000 >= events);
     let (plan, began) = (
         bus.admin()
-            .plan(Action::erase_key(key("rare")))
+            .plan(Action::erase_key(key("rare")).discard_work())
             .await
             .unwrap(),
         Instant::now(),

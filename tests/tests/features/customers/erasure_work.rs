@@ -382,12 +382,12 @@ pub(crate) async fn an_erasure_covers_what_a_late_call_publishes(database: &Test
 pub(crate) async fn the_claim_of_a_killed_worker_does_not_block_an_erasure(
     database: &TestDatabase,
 ) {
-    if let Some((store, _)) = parents_store().await {
+    if let Some((store, lease)) = parents_store().await {
         let hooks = Handler::new("hooks", |_: Envelope<HookDue>, _| async {
             kill_process(getpid(), Signal::KILL).unwrap()
         });
         let bus = RelayBus::builder(store)
-            .dispatcher(DispatcherOptions::default().lease("3s"))
+            .dispatcher(DispatcherOptions::default().lease(lease.as_str()))
             .handler(hooks);
         let bus: RelayBus = bus.build().unwrap();
         start(&bus).await.unwrap();
@@ -396,8 +396,14 @@ pub(crate) async fn the_claim_of_a_killed_worker_does_not_block_an_erasure(
     let bus: RelayBus = plain(store(database).await);
     bus.drain().await.unwrap();
     publish_many(&bus, "gone", 3).await;
+    // SQLite sees that the process has died, so it need not wait for the lease.
+    let lease: &str = if database.address().ends_with(".db") {
+        "1h"
+    } else {
+        "3s"
+    };
     assert!(
-        !capped(2_048, &argument(database, ""))
+        !capped(2_048, &argument(database, lease))
             .unwrap()
             .output()
             .unwrap()

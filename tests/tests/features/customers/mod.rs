@@ -4,6 +4,7 @@ pub(crate) mod announcements;
 pub(crate) mod dead_letters;
 pub(crate) mod erasing_handlers;
 pub(crate) mod erasure;
+pub(crate) mod erasure_debts;
 pub(crate) mod erasure_stress;
 pub(crate) mod erasure_work;
 pub(crate) mod give_up;

@@ -276,7 +276,7 @@ pub(crate) async fn a_rebuild_is_rejected_once_the_record_was_cleared_or_rewritt
     let handler: Handler = Handled::default().handler("ledger");
     let bus: Bus = start(keeping(database).await.handler(handler)).await;
     let (state, name) = (&bus.store().parts().state, "completed=forever");
-    let records = state.read_state(StateKind::Retention).await.unwrap();
+    let records = state.read_state(StateKind::Retention, "").await.unwrap();
     let (_, body) = records.iter().find(|record| record.0 == name).unwrap();
     // Release 0.12.0 writes the record without that field.
     for (body, is_allowed) in [(&body.replace("isFromStart", "other"), false), (body, true)] {

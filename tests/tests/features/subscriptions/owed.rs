@@ -1,13 +1,16 @@
 //! Which events a new subscription gets, and what subscribing costs.
 
-use relaybus::admin::{Action, PauseTarget};
+use relaybus::admin::{Action, NeedKind, PauseTarget};
+use relaybus::bus::{RetainPayloads, RetentionOptions};
+use relaybus::store::EventStore;
+use relaybus::store::subscriptions::{Decision, Subscription};
 use relaybus::{Backfill, Event, EventBatch};
 use relaybus_tests::database::TestDatabase;
 use relaybus_tests::deployment::{Closed, closed};
 
 use super::kit::{
-    Bus, HOUR, Handled, MINUTE, Trap, act, api, batch, begin, finish, id, in_time, publish,
-    publisher, run, started, trapped,
+    Bus, HOUR, Handled, MINUTE, Trap, act, api, batch, begin, builder, finish, id, in_time, need,
+    publish, publisher, run, started, trapped,
 };
 
 pub(crate) async fn the_first_worker_gets_the_events_of_seventy_hours(database: &TestDatabase) {
@@ -131,4 +134,107 @@ pub(crate) async fn a_restart_that_changes_nothing_makes_no_catch_up(database: &
     finish([worker]).await;
     ledger.assert(0..10);
     audit.assert(0..10);
+}
+
+pub(crate) async fn the_default_retention_spares_events_for_the_first_worker(
+    database: &TestDatabase,
+) {
+    let (api, ledger) = (api(database).await, Handled::default());
+    publish(&api, batch(10..20)).await;
+    assert_eq!(need(&api, NeedKind::NoWorker).await, None);
+    let old: EventBatch = (20..30).map(closed).collect();
+    publish(&publisher(database, 8 * 24 * HOUR).await, old).await;
+    publish(&api, batch([30])).await;
+    assert_eq!(api.purge_expired().await.unwrap().events, 0);
+    let waiting = need(&api, NeedKind::NoWorker).await.unwrap();
+    assert_eq!(waiting.headline, "Events wait for their first worker");
+    let handled = Handled::default();
+    run(
+        database,
+        [
+            ledger.handler("ledger"),
+            handled.taking("closing", &[Closed::TYPE]),
+        ],
+    )
+    .await;
+    handled.assert(20..30);
+    assert_eq!(need(&api, NeedKind::NoWorker).await, None);
+}
+
+pub(crate) async fn an_explicit_retention_or_a_subscription_ends_the_sparing(
+    database: &TestDatabase,
+) {
+    let (old, limits) = (
+        publisher(database, 8 * 24 * HOUR).await,
+        RetentionOptions::default,
+    );
+    // SQLite keeps its newest event.
+    publish(&old, batch([0])).await;
+    let purged = async |retention: RetentionOptions| {
+        publish(&old, batch(0..5)).await;
+        let bus: Bus = builder(database, None)
+            .await
+            .retention(retention)
+            .build()
+            .unwrap();
+        bus.purge_expired().await.unwrap().events
+    };
+    assert!(purged(limits().completed("7d")).await >= 5);
+    assert!(purged(limits().payloads(RetainPayloads::Dead)).await >= 5);
+    assert_eq!(purged(limits()).await, 0);
+    run(
+        database,
+        [Handled::default().taking("closing", &[Closed::TYPE])],
+    )
+    .await;
+    assert!(purged(limits()).await > 0);
+}
+
+#[relaybus::consumer(Closed, id = "closing.new")]
+async fn close(_: Closed) {}
+
+/// Gives the store the subscription that [`close`] would have left under the id `closing.old`.
+pub(crate) async fn a_changed_explicit_id_needs_a_hand_over(database: &TestDatabase) {
+    let api: Bus = api(database).await;
+    let worker = async || {
+        builder(database, None)
+            .await
+            .handlers(relaybus::handlers![close])
+            .build()
+            .unwrap()
+    };
+    let first: Bus = worker().await;
+    first.start().await.unwrap();
+    finish([first]).await;
+    let (store, old, new) = (
+        &api.store().parts().subscriptions,
+        id("closing.old"),
+        id("closing.new"),
+    );
+    let stored: Vec<Subscription> = store.subscriptions().await.unwrap();
+    let mut renamed: Vec<Subscription> = stored.clone();
+    renamed[0].handler = old.clone();
+    store
+        .prepare_handlers(std::slice::from_ref(&old))
+        .await
+        .unwrap();
+    let mut decide = |_: Vec<Subscription>, _: &str| Decision {
+        changed: renamed.clone(),
+        concerns_publishers: true,
+    };
+    store.change_subscriptions(&mut decide).await.unwrap();
+    store.remove_subscriptions(&stored).await.unwrap();
+
+    let error: String = worker().await.start().await.unwrap_err().to_string();
+    assert!(error.contains("set `id = \"closing.old\"`"), "{error}");
+    let target = PauseTarget {
+        handler: new.clone(),
+        key: None,
+    };
+    act(&api, Action::Pause(target.clone())).await;
+    let second: Bus = worker().await;
+    second.start().await.unwrap();
+    act(&api, Action::HandOver { from: old, to: new }).await;
+    act(&api, Action::Resume(target)).await;
+    finish([second]).await;
 }

@@ -201,3 +201,34 @@ pub(crate) async fn a_handler_leaves_the_waiting_events_of_another_version_to_st
     act(&api, Action::SkipBackfill { handler }).await;
     assert_eq!(need(&api, NeedKind::Missed).await, None);
 }
+
+pub(crate) async fn a_handler_that_gains_a_version_late_leaves_its_events_to_status(
+    database: &TestDatabase,
+) {
+    let (api, ledger, both) = (
+        api(database).await,
+        Handled::default(),
+        [Opened::TYPE, OpenedAgain::TYPE],
+    );
+    let audit = Handled::default().taking("audit", &both);
+    run(database, [ledger.handler("ledger"), audit]).await;
+    let missed = (1..4).map(|number| OpenedAgain {
+        key: number,
+        number,
+    });
+    publish(
+        &api,
+        missed
+            .collect::<EventBatch>()
+            .with(relaybus_tests::deployment::opened(0)),
+    )
+    .await;
+    run(database, [ledger.taking("ledger", &both)]).await;
+    ledger.assert([0]);
+    let left: Need = need(&api, NeedKind::Missed).await.unwrap();
+    assert_eq!(left.headline, "ledger has not taken 3 events");
+    assert_eq!(act(&api, left.remedy.unwrap()).await, 3);
+    run(database, [ledger.taking("ledger", &both)]).await;
+    ledger.assert(0..4);
+    assert_eq!(need(&api, NeedKind::Missed).await, None);
+}

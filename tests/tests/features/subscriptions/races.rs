@@ -85,27 +85,50 @@ pub(crate) async fn two_publishers_share_a_key_during_a_start(database: &TestDat
     audit.assert((1..=last).map(|number| number * KEYS));
 }
 
-pub(crate) async fn only_the_keys_with_a_gained_type_wait_for_an_open_transaction(
+/// The late event of the new type is followed by one of the old type, while another transaction delays the catch-up.
+pub(crate) async fn a_handler_that_gains_a_type_waits_for_a_long_transaction(
     database: &TestDatabase,
 ) {
-    let ledger = Handled::default();
+    let (api, ledger) = (api(database).await, Handled::default());
     run(database, [ledger.handler("ledger")]).await;
-    let late = begin(&api(database).await, EventBatch::new().with(closed(0))).await;
-    let handler = ledger.of_both_types("ledger");
-    let worker: Bus = trapped(database, Trap::before("step"), [handler]).await;
-    let waiting: EventBatch = EventBatch::new().with(closed(1)).with(opened(11));
-    publish(&worker, waiting.with(opened(2))).await;
-    let keyless = worker.publish_detached(closed(3)).without_key();
-    keyless.await.unwrap();
-    ledger.expect([2, 3]).await;
-
+    let long = begin(&api, batch([1])).await;
+    let late = begin(&api, EventBatch::new().with(closed(0))).await;
+    let worker: Bus = started(database, [ledger.of_both_types("ledger")]).await;
     late.commit().await.unwrap();
-    publish(&worker, EventBatch::new().with(closed(10))).await;
-    worker.store().sprung().await;
-    claims(&worker).await;
-    ledger.assert([2, 3]);
+    publish(&worker, batch([KEYS])).await;
+    until("`status` names the transaction", async || {
+        let held = need(&api, NeedKind::Paused).await;
+        held.is_some_and(|need| need.detail.contains("It runs nothing until the "))
+    })
+    .await;
+    // The worker reads its marks once a second.
+    for _ in 0..8 {
+        claims(&worker).await;
+    }
+    ledger.assert([]);
+    long.commit().await.unwrap();
     finish([worker]).await;
-    ledger.assert([0, 1, 2, 3, 10, 11]);
+    ledger.assert([0, 1, KEYS]);
+}
+
+pub(crate) async fn a_drain_fails_if_a_transaction_holds_its_new_handler(database: &TestDatabase) {
+    let (ledger, audit) = (Handled::default(), Handled::default());
+    run(database, [ledger.handler("ledger")]).await;
+    let open = begin(&api(database).await, batch([9])).await;
+    let job: Bus = built(
+        database,
+        None,
+        [ledger.handler("ledger"), audit.handler("audit")],
+    )
+    .await;
+    publish(&job, batch(0..5)).await;
+    let error: String = job.drain().await.unwrap_err().to_string();
+    assert!(error.contains("`audit` has not run"), "{error}");
+    ledger.assert(0..5);
+    open.commit().await.unwrap();
+    // On MongoDB, the transactions of other tests can delay it too.
+    until("the drain succeeds", async || job.drain().await.is_ok()).await;
+    audit.assert([0, 1, 2, 3, 4, 9]);
 }
 
 /// An event with one delivery no longer waits, so the next catch-up would not find it for the other handler.

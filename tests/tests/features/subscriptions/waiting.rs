@@ -13,7 +13,7 @@ use relaybus::{
 };
 use relaybus_testing::InMemoryTransport;
 use relaybus_tests::database::TestDatabase;
-use relaybus_tests::deployment::{Opened, closed, number_of, numbers, opened};
+use relaybus_tests::deployment::{Closed, Opened, closed, number_of, numbers, opened};
 
 use super::again::start;
 use super::kit::{
@@ -264,6 +264,83 @@ pub(crate) async fn a_wait_outlasts_a_failed_query_and_a_killed_worker(database:
     let (outcome, worker) = tokio::join!(ended(&api, &receipt, "ledger"), workers);
     assert_eq!((outcome, ledger.numbers()), (Done, vec![0]));
     finish([worker]).await;
+}
+
+#[consumer(Closed, id = "impatient", transactional)]
+async fn impatient(_: Closed, tx: &mut AnyTransaction, bus: State<RelayBus>) -> Result {
+    let receipt: PublishReceipt = bus.publish(tx, opened(1)).await?;
+    let waited = bus.wait_for(&receipt, "ledger", HOUR).await.map(drop);
+    let errors = [waited, bus.stop().await.map(drop)].map(|one| one.unwrap_err().code());
+    assert_eq!(errors, ["RELAYBUS_LIFECYCLE"; 2]);
+    Ok(())
+}
+
+pub(crate) async fn waiting_for_ones_own_transaction_or_handler_is_an_error(
+    database: &TestDatabase,
+) {
+    let ledger = Handled::default();
+    let builder = builder(database, None)
+        .await
+        .handler(ledger.handler("ledger"));
+    let bus: Bus = start(builder.handlers(handlers![impatient])).await;
+    let published = bus.transaction(async |tx| {
+        let receipt: PublishReceipt = bus.publish(tx, opened(0)).await?;
+        let error: Error = bus.wait_for(&receipt, "ledger", "5s").await.unwrap_err();
+        assert!(
+            error.to_string().contains("wait after the commit"),
+            "{error}"
+        );
+        Result::<_>::Ok(receipt)
+    });
+    assert_eq!(ended(&bus, &published.await.unwrap(), "ledger").await, Done);
+    let receipt = bus.publish_detached(closed(0)).await.unwrap();
+    assert_eq!(ended(&bus, &receipt, "impatient").await, Done);
+    finish([bus]).await;
+    ledger.assert(0..2);
+}
+
+/// The first runtime stays idle after its wait, with whatever task it has left.
+pub(crate) async fn a_wait_does_not_depend_on_the_runtime_of_another(database: &TestDatabase) {
+    let handler = || Handled::default().handler("ledger");
+    run(database, [handler()]).await;
+    let api: Bus = api(database).await;
+    let receipt = api.publish_detached(opened(0)).await.unwrap();
+    run(database, [handler()]).await;
+    // This fills the cache of the subscriptions, so that the next wait begins at once.
+    assert_eq!(ended(&api, &receipt, "ledger").await, Done);
+    let bus: Bus = api.clone();
+    let in_turn = tokio::task::spawn_blocking(move || {
+        let idle = tokio::runtime::Builder::new_current_thread()
+            .enable_all()
+            .build()
+            .unwrap();
+        // sleep: lets the task of the first wait end.
+        std::thread::sleep(Duration::from_millis(500));
+        assert!(
+            idle.block_on(async { bus.wait_for(&receipt, "ledger", HOUR).now_or_never() })
+                .is_none()
+        );
+        let waited = bus.wait_for(&receipt, "ledger", "30s");
+        tokio::runtime::Handle::current().block_on(waited).unwrap()
+    });
+    assert_eq!(in_turn.await.unwrap(), Done);
+}
+
+pub(crate) async fn a_wait_outlasts_an_outage_before_it_knows_the_handler(database: &TestDatabase) {
+    let handler = || Handled::default().handler("ledger");
+    let receipt = api(database)
+        .await
+        .publish_detached(opened(0))
+        .await
+        .unwrap();
+    run(database, [handler()]).await;
+    let trap = Trap {
+        fails: true,
+        ..Trap::before("version")
+    };
+    let api: Bus = built(database, Some(trap), []).await;
+    assert_eq!(ended(&api, &receipt, "ledger").await, Done);
+    assert!(api.store().has_sprung());
 }
 
 async fn ended(bus: &Bus, receipt: &PublishReceipt, handler: &str) -> DeliveryOutcome {

@@ -49,6 +49,8 @@ pub(super) const TAKEOVER_TIMEOUT: Duration = Duration::from_millis(500);
 /// After a failure, takeovers pause for this many times the duration of the failed round, to leave time for
 /// dispatching.
 const BACKOFF_FACTOR: u32 = 10;
+/// A round also lasts long if this process was frozen.
+const MAX_BACKOFF: Duration = Duration::from_secs(5);
 
 /// Begins a transaction that changes lanes. The transaction locks rows of `handlers`, which every worker needs to
 /// acquire lanes. A frozen process must not keep those locks, so the server ends the transaction after it has been idle
@@ -220,7 +222,7 @@ impl Sessions {
                 Err(error) => {
                     // Closing the connection rolls back the open transaction.
                     session.connection.disconnect();
-                    let pause = elapsed_since(began) * BACKOFF_FACTOR;
+                    let pause = (elapsed_since(began) * BACKOFF_FACTOR).min(MAX_BACKOFF);
                     session.takeover.backoff = Some((instant(), pause));
                     let error = store_error(TAKING_OVER, error);
                     tracing::warn!(error = %Escaped(&error), ?pause, "could not take over the deliveries of a dead worker: will try again");
