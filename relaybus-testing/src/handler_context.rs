@@ -21,6 +21,7 @@ use crate::fake_clock::PointInTime;
 ///
 /// let context = HandlerContextBuilder::new("payments.charge", "e-1").attempt(3).max_attempts(3).build();
 /// assert!(context.is_last_attempt() && context.redelivered());
+/// assert!(!context.is_rerun() && HandlerContextBuilder::new("payments.charge", "e-1").rerun().build().is_rerun());
 /// ```
 #[doc(alias("MockContext", "TestContext"))]
 #[derive(Clone, Debug)]
@@ -30,6 +31,7 @@ pub struct HandlerContextBuilder {
     event_id: EventId,
     key: Option<OrderingKey>,
     attempt: u32,
+    is_rerun: bool,
     max_attempts: Option<u32>,
     stored_at: Timestamp,
     states: States,
@@ -47,6 +49,7 @@ impl HandlerContextBuilder {
             event_id: valid(EventId::new(event_id)),
             key: None,
             attempt: 1,
+            is_rerun: false,
             max_attempts: RetryPolicy::default().attempts,
             stored_at: SystemClock::default().now(),
             states: States::default(),
@@ -71,6 +74,12 @@ impl HandlerContextBuilder {
     pub fn attempt(mut self, number: u32) -> Self {
         assert!(number > 0, "attempts are numbered from 1");
         self.attempt = number;
+        self
+    }
+
+    /// Makes the delivery a [rerun](HandlerContext::is_rerun).
+    pub fn rerun(mut self) -> Self {
+        self.is_rerun = true;
         self
     }
 
@@ -106,7 +115,12 @@ impl HandlerContextBuilder {
                     .map_or(self.event_id.as_str(), OrderingKey::as_str),
             ),
             epoch: 1,
-            claims: i64::from(self.attempt - 1),
+            claims: i64::from(self.attempt - 1)
+                + if self.is_rerun {
+                    relaybus::store::RERUN_CLAIMS
+                } else {
+                    0
+                },
         };
         let lease = Lease::new(
             self.event_id,

@@ -20,6 +20,8 @@ tokio::task_local! {
 pub(crate) struct Handled {
     pub(crate) handler: HandlerId,
     pub(crate) is_transactional: bool,
+    /// Whether one of the deliveries is a rerun.
+    pub(crate) is_rerun: bool,
     pub(crate) event: Arc<Envelope>,
     /// The other events, if the handler takes a batch. No single event is then the cause of what it publishes.
     pub(crate) others: Option<Box<[Arc<Envelope>]>>,
@@ -39,6 +41,10 @@ pub(crate) fn deliveries_with(key: &OrderingKey) -> (Vec<DeliveryId>, bool) {
         (ids.collect(), call.is_transactional)
     });
     found.unwrap_or_default()
+}
+
+pub(crate) fn is_rerun() -> bool {
+    HANDLED.try_with(|call| call.is_rerun) == Ok(true)
 }
 
 fn of_cause(read: impl FnOnce(&Envelope) -> Arc<str>) -> Option<Arc<str>> {

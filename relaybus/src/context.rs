@@ -26,6 +26,8 @@ pub struct HandlerContext {
     stored_at: Timestamp,
     /// A hash of the ids of the other events, in a call for a batch of several.
     others: Option<u64>,
+    /// Those of the other events whose deliveries are reruns.
+    pub(crate) other_reruns: Vec<EventId>,
     /// Whether this attempt has already called the handler.
     pub(crate) is_repeated: bool,
     session: Cancel,
@@ -48,6 +50,7 @@ impl HandlerContext {
             max_attempts,
             stored_at: claimed.stored_at,
             others: None,
+            other_reruns: Vec::new(),
             is_repeated: false,
             session,
             states,
@@ -60,6 +63,8 @@ impl HandlerContext {
         let ids = others.iter().map(|other| other.lease.event_id.as_str());
         let hash = || stable_hash(&ids.collect::<Vec<&str>>().join("\n"));
         self.others = (!others.is_empty()).then(hash);
+        let reruns = others.iter().filter(|other| other.lease.token.is_rerun());
+        self.other_reruns = reruns.map(|other| other.lease.event_id.clone()).collect();
         self
     }
 
@@ -128,6 +133,14 @@ impl HandlerContext {
     #[must_use]
     pub fn redelivered(&self) -> bool {
         self.lease.token.claims > 0 || self.is_repeated
+    }
+
+    /// Whether an operator has asked for this event [again](crate::docs::subscriptions#repeating-handled-events), after the
+    /// handler had completed it. Use it to skip effects that must not repeat, such as a mail. It is the same in every attempt, and a
+    /// rerun is always [`redelivered`](Self::redelivered).
+    #[must_use]
+    pub fn is_rerun(&self) -> bool {
+        self.lease.token.is_rerun()
     }
 
     /// The fencing token of this attempt, which lets an external system detect outdated requests. The token's `claims`
@@ -212,6 +225,7 @@ pub fn context_without_bus(
         max_attempts,
         stored_at,
         others: None,
+        other_reruns: Vec::new(),
         is_repeated: false,
         session: Cancel::default(),
         states: Arc::new(states),
@@ -228,6 +242,7 @@ impl Clone for HandlerContext {
             max_attempts: self.max_attempts,
             stored_at: self.stored_at,
             others: self.others,
+            other_reruns: self.other_reruns.clone(),
             is_repeated: self.is_repeated,
             session: self.session.clone(),
             states: self.states.clone(),

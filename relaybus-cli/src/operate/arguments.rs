@@ -429,8 +429,7 @@ pub(crate) struct Backfill {
     /// Deliver nothing: answer that the handler does not need the events that were waiting when it subscribed.
     #[arg(long, conflicts_with = "since")]
     pub(super) none: bool,
-    /// Also repeat the events that the handler has handled, for example to rebuild a read model. Without `--since`, this is
-    /// rejected if events may have been purged.
+    /// Also repeat the events that the handler has handled, for example after a faulty release. It needs `--since`.
     #[arg(long, conflicts_with = "none")]
     pub(super) again: bool,
 }

@@ -127,14 +127,13 @@ pub enum Action {
         /// If set, only events that were stored at or after this time are delivered.
         since: Option<Timestamp>,
     },
-    /// Does a [`Backfill`](Self::Backfill) that also repeats the handled events, like [`DeliverAgain`](Self::DeliverAgain). Use it to
+    /// Does a [`Backfill`](Self::Backfill) that also repeats the handled events, like [`DeliverAgain`](Self::DeliverAgain). It cannot
     /// [rebuild a read model](crate::docs::subscriptions#rebuilding-a-read-model).
-    #[doc(alias("rebuild", "replay"))]
+    #[doc(alias = "replay")]
     BackfillAgain {
         /// The handler or route. It must have a durable subscription.
         handler: HandlerId,
-        /// If set, only events that were stored at or after this time are delivered. Otherwise the action is rejected if events
-        /// may have been purged.
+        /// Only events that were stored at or after this time are delivered. `None` is rejected.
         since: Option<Timestamp>,
     },
     /// Answers that a handler needs none of the events that were waiting when it subscribed. A handler that was held for

@@ -34,7 +34,7 @@
 mod access;
 mod act;
 mod action;
-mod again;
+pub(crate) mod again;
 mod behind;
 mod deliveries;
 mod erase;

@@ -120,7 +120,8 @@ fn delays_all(error: &Error, deliveries: &[Claimed]) -> bool {
 /// Whether this delivery's postponement splits its batch. A split costs about two calls per event while a whole service
 /// is down, so it happens only when the number of earlier postponements has doubled.
 fn is_split_due(claimed: &Claimed) -> bool {
-    let uncounted = claimed.lease.token.claims - i64::from(claimed.attempts);
+    let uncounted =
+        claimed.lease.token.claims % crate::store::RERUN_CLAIMS - i64::from(claimed.attempts);
     let uncounted = u64::try_from(uncounted).unwrap_or(0);
     // That number includes releases, so it can skip a value.
     uncounted.is_power_of_two() || uncounted.saturating_sub(1).is_power_of_two()

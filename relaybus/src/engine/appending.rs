@@ -112,7 +112,7 @@ impl<'e> Appending<'e> {
                 // Appending a stored event again adds the deliveries that it lacks.
                 for &index in &stored {
                     if let Some(event) = batch.events.get_mut(index) {
-                        event.fresh_id = false;
+                        (event.fresh_id, event.extends_known) = (false, true);
                     }
                 }
                 self.stored.extend(stored);

@@ -78,9 +78,6 @@ pub(crate) struct Record {
     pub(crate) setting: Setting,
     pub(crate) service: String,
     pub(crate) renewed_at: Timestamp,
-    /// Whether this record has kept every completed event since before the store's first one.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub(crate) is_from_start: bool,
 }
 
 /// The retention records of a store.

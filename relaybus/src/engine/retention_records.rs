@@ -9,7 +9,7 @@ use crate::clock::Timestamp;
 use crate::error::Result;
 use crate::escaped::Escaped;
 use crate::store::StateKind;
-use crate::store::operate::{EventSearch, Existing, ReportKind};
+use crate::store::operate::Existing;
 
 impl Engine {
     /// Whether this bus collects the events that it finishes, in order to erase them.
@@ -29,8 +29,7 @@ impl Engine {
     pub(crate) async fn announce_retention(&self) -> Duration {
         let (now, interval) = (self.now(), self.options.retention.interval);
         let read: Result<Records> = Records::read(self.store.state()).await;
-        let is_first: bool = read.as_ref().is_ok_and(|one| one.last_purge.is_none());
-        self.record_retention(read.as_ref().unwrap_or(&Records::default()), is_first)
+        self.record_retention(read.as_ref().unwrap_or(&Records::default()))
             .await;
         let Ok(records) = read else {
             return interval;
@@ -55,14 +54,14 @@ impl Engine {
     /// Records the settings of a bus that has not started, unless an earlier call has.
     pub(crate) async fn record_retention_once(&self) {
         if !self.has_recorded_retention.load(Relaxed) {
-            self.record_retention(&Records::default(), false).await;
+            self.record_retention(&Records::default()).await;
         }
     }
 
     /// Reads the retention of a purge, and records again what an operator or a restore has removed.
     pub(crate) async fn retention_of_purge(&self) -> Result<Retention> {
         let records: Records = Records::read(self.store.state()).await?;
-        self.record_retention(&records, false).await;
+        self.record_retention(&records).await;
         Ok(records.applied_to(self.options.retention.settings()))
     }
 
@@ -76,26 +75,21 @@ impl Engine {
         );
     }
 
-    /// Writes the settings that `records` lacks. `is_first` says that no bus has recorded a start or a purge.
-    async fn record_retention(&self, records: &Records, is_first: bool) {
+    /// Writes the settings that `records` lacks.
+    async fn record_retention(&self, records: &Records) {
         let written = async {
             for setting in Vec::from_iter(self.options.retention.settings()) {
                 if records.all.iter().all(|one| one.setting != setting) {
                     let (service, renewed_at) =
                         (self.options.source.to_string(), self.asked_now().await?);
-                    let is_forever: bool = setting == Setting::Completed(Duration::MAX);
                     let record = Record {
-                        is_from_start: is_forever
-                            && is_first
-                            && self.is_unused().await.unwrap_or(false),
                         setting,
                         service,
                         renewed_at,
                     };
                     let (store, name) = (self.store.state(), setting.name());
-                    let existing = [Existing::Replace, Existing::Keep][usize::from(is_forever)];
                     store
-                        .save(StateKind::Retention, &name, &record, existing)
+                        .save(StateKind::Retention, &name, &record, Existing::Replace)
                         .await?;
                 }
             }
@@ -107,14 +101,5 @@ impl Engine {
                 tracing::warn!(error = %Escaped(&error), "could not record this bus's retention, so other buses may purge earlier: let its role write the reports, or set the retention on a worker instead");
             }
         }
-    }
-
-    /// Whether the store has no trace of a release before 0.12.0, which recorded neither starts nor purges.
-    async fn is_unused(&self) -> Result<bool> {
-        let store = self.store.admin();
-        let events = store.events(EventSearch::Newest(None), 2).await?.items;
-        let running = store.report_time(ReportKind::Worker, 0).await?;
-        let ended = store.report_time(ReportKind::EndedWorker, 0).await?;
-        Ok(events.is_empty() && running.or(ended).is_none())
     }
 }

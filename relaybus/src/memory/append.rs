@@ -27,10 +27,11 @@ impl State {
     pub(super) fn append(&mut self, event: NewEvent, now: Timestamp) -> (AppendOutcome, bool) {
         let known = self.ids.get(&event.envelope.id).copied();
         let (handlers, due_at) = (event.handlers.clone(), event.due_at);
+        let may_add: bool = known.is_none() || event.extends_known;
         let position = known.unwrap_or_else(|| self.insert_event(event, now));
         let mut added = 0;
         for handler in handlers.iter() {
-            if self.accepts(self.events.get(&position), handler) {
+            if may_add && self.accepts(self.events.get(&position), handler) {
                 let queue = self.queue_of(handler);
                 self.add_pending(Place { queue, position }, due_at);
                 added += 1;

@@ -173,7 +173,10 @@ impl MemoryTransaction {
         let is_new = |&(index, handler): &(usize, &HandlerId)| {
             let is_staged = staged
                 .is_some_and(|staged| staged.handlers.iter().any(|list| list.contains(handler)));
-            !is_staged && state.accepts(row, handler) && !event.handlers[..index].contains(handler)
+            (row.is_none() || event.extends_known)
+                && !is_staged
+                && state.accepts(row, handler)
+                && !event.handlers[..index].contains(handler)
         };
         let deliveries = event.handlers.iter().enumerate().filter(is_new).count();
         if row.is_none() && staged.is_none() {

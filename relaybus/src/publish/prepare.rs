@@ -125,6 +125,7 @@ pub(super) fn prepare(
         }
         envelope.causation_id = causation.clone();
         let mut event = NewEvent::new(envelope, Arc::default(), due_at);
+        event.extends_known = !crate::cause::is_rerun();
         if !fresh_id && !settings.is_global_id {
             event.allow_alias();
         }

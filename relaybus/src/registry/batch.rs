@@ -10,7 +10,7 @@ use crate::store::DeliveryId;
 
 /// The context of a call that takes several events. A batch handler takes it in place of `&HandlerContext`.
 ///
-/// To call a handler in a test, convert a [`HandlerContext`] with `.into()`.
+/// To call a handler in a test, convert a [`HandlerContext`] with `.into()`. Only its event can be a rerun.
 #[derive(Clone, Debug)]
 pub struct BatchContext(HandlerContext);
 
@@ -23,6 +23,15 @@ impl BatchContext {
     #[must_use]
     pub fn idempotency_key<E>(&self, event: &Envelope<E>) -> String {
         DeliveryId::new(self.0.handler().clone(), event.id.clone()).to_string()
+    }
+
+    /// Whether the delivery of `event` is a [rerun](HandlerContext::is_rerun). A batch can mix reruns and first deliveries.
+    #[must_use]
+    pub fn is_rerun<E>(&self, event: &Envelope<E>) -> bool {
+        match event.id == *self.0.event_id() {
+            true => self.0.is_rerun(),
+            false => self.0.other_reruns.contains(&event.id),
+        }
     }
 
     /// The context of the first event, which has its attempt number, the provided state and the call's cancellation token.

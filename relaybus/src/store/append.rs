@@ -86,6 +86,9 @@ pub struct NewEvent {
     /// [`NewEvent::needs_alias`] returns `true` for the event that is stored under the id. The caller's transaction
     /// stays usable. [`AppendBatch::check_ids`] applies both rules.
     pub alias: Option<EventId>,
+    /// Whether a stored event with the same id gets deliveries for the handlers that never had one. It is `false` in a rerun,
+    /// which must not bring old events to handlers that were added since.
+    pub extends_known: bool,
     /// Whether the event came from a broker.
     pub(crate) is_received: bool,
     /// The default source that a route of this service replaces with the source of this received event.
@@ -123,6 +126,7 @@ impl NewEvent {
             is_unordered: false,
             other_names: Vec::new(),
             alias: None,
+            extends_known: true,
             is_received: false,
             unnamed_source: None,
             formerly: &[],

@@ -236,7 +236,7 @@ impl AfterCrash {
             .saturating_add(MAX_CRASHES);
         if attempts >= limit {
             let made = attempts.min(crash_limit.saturating_add(attempts - limit));
-            u32::from(held == 1 || claims > i64::from(made) + MAX_SPARED_CLAIMS)
+            u32::from(held == 1 || claims % RERUN_CLAIMS > i64::from(made) + MAX_SPARED_CLAIMS)
         } else if attempts + 1 == crash_limit {
             // Not also beyond it: the attempts before an error without a mark were probably ordinary failures.
             limit - attempts
@@ -333,8 +333,19 @@ pub struct LeaseToken {
     pub epoch: i64,
     /// The delivery's version number. It increases whenever a worker's claim ends without completing the delivery, and
     /// whenever an admin action changes the delivery. The token of an earlier claim therefore never matches the current
-    /// one.
+    /// one. It begins at 0, or at [`RERUN_CLAIMS`].
     pub claims: i64,
+}
+
+/// The first version number of a *rerun*: a delivery that [`Change::DeliverAgain`](super::operate::Change::DeliverAgain) has
+/// created. No other delivery reaches it, and every change of a delivery keeps or raises the number, also in earlier releases.
+/// The number therefore records the rerun for the delivery's whole life. This is a stored format.
+pub const RERUN_CLAIMS: i64 = 1 << 30;
+
+impl LeaseToken {
+    pub(crate) fn is_rerun(self) -> bool {
+        self.claims >= RERUN_CLAIMS
+    }
 }
 
 impl fmt::Display for LeaseToken {

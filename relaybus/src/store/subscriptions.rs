@@ -70,6 +70,14 @@ pub trait SubscriptionStore: Send + Sync {
         Box::pin(std::future::ready(Ok(())))
     }
 
+    /// Returns when the oldest event was stored. The default suits a store whose scans begin with that event.
+    fn oldest_event_at(&self) -> Answer<'_, Option<Timestamp>> {
+        Box::pin(async {
+            let first: Page<EventSummary> = self.scan_events(Scan::All, None, 1).await?;
+            Ok(first.items.first().map(|event| event.stored_at))
+        })
+    }
+
     /// Returns the selected events among the next `limit` or so stored events. A page can therefore be empty. Following the
     /// cursors visits every selected event that is stored during the whole scan, at least once. `after` is the
     /// [`Page::next`] cursor of the previous page.

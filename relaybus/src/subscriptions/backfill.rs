@@ -23,6 +23,7 @@ use std::time::Duration;
 
 use super::announce::{TIMEOUT, announce, edit};
 use super::terms::{is_registered, may_be_received};
+use crate::admin::again::require_since;
 use crate::admin::records::{Changes, NOTHING, Progress, Stage};
 use crate::admin::selection::BATCH;
 use crate::admin::words::{counted, time};
@@ -76,6 +77,8 @@ impl Admin {
         );
         plan.count = None;
         let now = plan.at;
+        let history: String = self.history(now).await?;
+        tracing::info!(handler = %crate::escaped::Escaped(&handler), "a backfill begins: {history}");
         let mut progress = Progress::new(
             plan,
             worker,
@@ -86,6 +89,17 @@ impl Admin {
             .next_backfill_change(&mut progress, handler, since)
             .await?;
         self.step(&progress, 0, change).await.map(drop)
+    }
+
+    /// Says where the store's history begins.
+    async fn history(&self, now: Timestamp) -> Result<String> {
+        Ok(match self.subscription_store().oldest_event_at().await? {
+            Some(at) => format!(
+                "the store's oldest event is from {}, so no earlier one can be delivered",
+                time(at, now)
+            ),
+            None => "the store has no events".to_owned(),
+        })
     }
 
     pub(crate) async fn is_backfilling(&self, handlers: &[HandlerId]) -> Result<bool> {
@@ -197,6 +211,7 @@ impl Admin {
             None => format!("All stored events that {handler} never had"),
         };
         plan.notes.extend([
+            self.history(plan.at).await?,
             format!("only events of type {}", types.join(", ")),
             format!("{handler} is paused until all stored events have been scanned"),
             "events with the same key run in order, and delayed events keep their due times"
@@ -266,8 +281,8 @@ impl Admin {
             }
             _ => {
                 self.require_only_backfill(handler, &progress.plan).await?;
-                if let Action::BackfillAgain { since: None, .. } = progress.action {
-                    self.require_whole_history(handler).await?;
+                if let Action::BackfillAgain { since, .. } = progress.action {
+                    require_since(since)?;
                 }
                 progress.stage = Stage::Paused;
                 Change::Pause(Pause {

@@ -38,7 +38,7 @@ use customers::{
     announcements, dead_letters, erasing_handlers, erasure, erasure_debts, erasure_stress,
     erasure_work, give_up, key_rate,
 };
-use subscriptions::{again, joins, owed, questions, races, receivers, waiting};
+use subscriptions::{again, joins, owed, questions, races, receivers, reruns, waiting};
 
 /// One test for each scenario on the store that `TestDatabase::$store` creates.
 macro_rules! tests {
@@ -101,14 +101,14 @@ macro_rules! on {
             joins::a_backfill_keeps_the_delayed_events_that_another_handler_moves
             again::a_repeated_delivery_keeps_its_idempotency_key_and_waits_for_its_key
             again::a_batch_handlers_read_model_is_rebuilt_under_traffic
-            again::a_rebuild_is_rejected_if_retention_erases_payloads
             again::a_rebuild_skips_dead_discarded_and_erased_events_and_keeps_a_key_parked
+            again::a_backfill_says_where_history_begins_and_repeats_only_since_a_time
+            reruns::a_rerun_stays_one_across_a_retry_a_requeue_and_a_hand_over
+            reruns::the_event_of_a_removed_rerun_stays_done
+            reruns::a_batch_tells_its_reruns_from_its_first_deliveries
+            reruns::a_repeated_id_adds_no_delivery_in_a_rerun
             again::a_route_sends_its_events_again
             again::the_death_of_a_repeated_delivery_is_announced_too
-            again::a_rebuild_is_rejected_after_an_operators_purge
-            again::a_rebuild_is_rejected_if_events_were_not_kept_from_the_start
-            again::a_rebuild_is_rejected_if_the_store_is_older_than_its_records
-            again::a_rebuild_is_rejected_once_the_record_was_cleared_or_rewritten
             again::a_rebuild_that_is_interrupted_and_killed_repeats_each_event_once
             waiting::done_means_that_the_writes_are_visible_in_any_process
             waiting::waiting_for_ones_own_transaction_or_handler_is_an_error
@@ -225,6 +225,7 @@ macro_rules! on_durable {
             memory_use::no_admin_read_takes_much_more_memory_than_an_export
             erasure::an_erasure_survives_kills_beside_a_publisher_of_its_key
             erasure_work::the_claim_of_a_killed_worker_does_not_block_an_erasure
+            reruns::a_rerun_stays_one_after_a_kill
             erasure_stress::erasures_leave_no_trace_and_cost_other_keys_nothing
             key_rate::the_rate_of_a_key_holds_when_its_owner_is_killed
             processes::a_rolling_deployment_loses_no_event_when_a_worker_is_killed

@@ -207,7 +207,8 @@ impl<'b> Planned<'b> {
     /// deliveries added.
     fn add(&mut self, copy: &'b NewEvent) -> usize {
         let before = self.added.len();
-        for handler in copy.handlers.iter().filter(|_| !self.is_erased) {
+        let accepts: bool = !self.is_erased && (self.is_new || copy.extends_known);
+        for handler in copy.handlers.iter().filter(|_| accepts) {
             if !self.existing_handlers.contains(handler)
                 && self.added.iter().all(|(added, _)| *added != handler)
             {

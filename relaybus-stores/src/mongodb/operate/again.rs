@@ -8,14 +8,14 @@
 //!   so it conflicts and is retried.
 //! - *A purge or an erasure has found the event finished.* The step increments the event's counter `g`, which both compare, also in
 //!   release 0.12.0.
-//! - *A worker repeats the completion of a separate delivery after the step.* The new delivery has the same `_id`, so that completes
-//!   it if the claim counters are equal too. It takes a worker that is frozen, or has lost a response, from before the step.
+//! - *A worker repeats the completion of a separate delivery after the step.* The new delivery has the same `_id`, but a
+//!   higher claim counter. Only the completion of an earlier rerun can match, from a worker that is frozen or has lost a response.
 
 use std::collections::HashMap;
 
 use mongodb::bson::doc;
 use relaybus::store::operate::{DeliveryFacts, DeliveryOutcome, Sought};
-use relaybus::store::{DeliveryId, ERASED_HEADERS};
+use relaybus::store::{DeliveryId, ERASED_HEADERS, RERUN_CLAIMS};
 use relaybus::{Result, clock::Timestamp, event::EventId, registry::HandlerId};
 
 use super::Operator;
@@ -51,7 +51,7 @@ pub(super) async fn deliver_again(
     let forget = doc! { "$pull": { "hs": handler.as_str() }, "$inc": { "g": 1_i64 } };
     let changes = vec![(embedded, without_delivery()), (intact, forget)];
     commands.update(changes).await?;
-    deliver(commands, handler, &handled, now).await
+    deliver(commands, handler, &handled, RERUN_CLAIMS, now).await
 }
 
 /// Reads the events' documents and the deliveries' separate ones with one command.

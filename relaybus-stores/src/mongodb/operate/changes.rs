@@ -89,6 +89,7 @@ pub(super) async fn deliver(
     commands: &mut Commands<'_>,
     handler: &HandlerId,
     events: &[EventId],
+    claims: i64,
     now: Timestamp,
 ) -> Result<usize> {
     let ids = events.iter().map(event_id).collect();
@@ -112,6 +113,9 @@ pub(super) async fn deliver(
         let mut pending = doc! { due_field(row.key.as_ref()): due_at.as_micros(), "l": bucket };
         if due_at > now {
             pending.insert("y", true);
+        }
+        if claims > 0 {
+            pending.insert("c", claims);
         }
         let mut shared = Document::try_from(found).map_err(malformed)?;
         shared.remove("hs");

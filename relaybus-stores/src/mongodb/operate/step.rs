@@ -94,7 +94,7 @@ impl Operator {
                 }
                 Change::DiscardPending(all) => discard(commands, all, is_pending).await?,
                 Change::RunNow(_) | Change::GiveUp(..) => change_retries(commands, changes).await?,
-                Change::Deliver(to, events) => deliver(commands, to, events, now).await?,
+                Change::Deliver(to, events) => deliver(commands, to, events, 0, now).await?,
                 Change::DeliverAgain(to, ids) => deliver_again(commands, to, ids, now).await?,
                 Change::Pause(pause) => super::pauses::pause(commands, pause).await?,
                 Change::Resume(target) | Change::EndPause(target) => {

@@ -99,7 +99,7 @@ async fn purge_dead(
 ) -> Result<()> {
     let old = doc! { "$lt": cutoff.as_micros() };
     let query = Query::outbox(doc! { "x": old, "l": null }).top(limit, doc! { "x": 1 });
-    let only_ids = query.then(doc! { "$project": { "_id": 1, "h": 1 } });
+    let only_ids = query.then(doc! { "$project": { "_id": 1, "h": 1, "c": 1 } });
     let dead = rows(commands.fetch(vec![only_ids]).await?)?;
     purged.more = dead.len() == limit;
     purged.dead = remove_unhandled(commands, dead).await? as u64;

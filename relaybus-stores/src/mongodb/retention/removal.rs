@@ -1,7 +1,7 @@
 //! Deletes deliveries that a transaction has read. If one has changed since, the transaction conflicts.
 
 use mongodb::bson::{Document, doc};
-use relaybus::Result;
+use relaybus::{Result, store::RERUN_CLAIMS};
 
 use crate::mongodb::connection::commands::{Commands, id_parts};
 use crate::mongodb::encoding::documents::{Row, event_id, without_delivery};
@@ -15,7 +15,9 @@ pub(crate) async fn remove_unhandled(commands: &mut Commands<'_>, rows: Vec<Row>
             doc! { "$addToSet": { "rm": handler.as_str() } },
         ))
     };
-    let records: Vec<(Document, Document)> = rows.iter().filter_map(record).collect();
+    let records: Vec<(Document, Document)> = (rows.iter().filter(|row| row.claims < RERUN_CLAIMS))
+        .filter_map(record)
+        .collect();
     commands.update(records).await?;
     remove(commands, rows).await
 }

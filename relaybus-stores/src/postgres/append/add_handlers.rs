@@ -59,7 +59,8 @@ impl Publisher {
             }
             let before = added.handlers.len();
             for &handler in row.handlers {
-                if !known.is_erased && !known.handlers.contains(&handler) {
+                if row.event.extends_known && !known.is_erased && !known.handlers.contains(&handler)
+                {
                     known.handlers.push(handler);
                     added.push(row, handler, known);
                 }
@@ -186,7 +187,7 @@ impl NewDeliveries {
     }
 
     fn values(self) -> Values<'static> {
-        let mut values = Values::with_capacity(8);
+        let mut values = Values::with_capacity(9);
         values.push("ids", PgValue::BytesList(self.ids));
         values.push("handlers", PgValue::Int2s(self.handlers));
         values.push("sequences", PgValue::Int8s(self.sequences));
@@ -197,6 +198,7 @@ impl NewDeliveries {
         // one.
         values.push("due", PgValue::Time(None));
         values.push("now", PgValue::Time(self.stored));
+        values.push("claims", PgValue::Int4(0));
         values
     }
 }

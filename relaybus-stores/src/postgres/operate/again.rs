@@ -10,7 +10,7 @@
 //! - *A worker repeats the first delivery's completion.* The new delivery has another id.
 
 use relaybus::store::operate::{DeliveryFacts, DeliveryOutcome, Sought};
-use relaybus::store::{DeliveryId, ERASED_HEADERS};
+use relaybus::store::{DeliveryId, ERASED_HEADERS, RERUN_CLAIMS};
 use relaybus::{Result, clock::Timestamp, event::EventId, registry::HandlerId};
 use sqlx::{Row, postgres::PgRow};
 
@@ -54,7 +54,7 @@ pub(super) async fn deliver_again(
     let ids: Vec<Vec<u8>> = encode_ids(handled.iter());
     let forgotten = Binds::default().bind("handler", number).bind("ids", ids);
     connection.rows(&sql.forget_handler, forgotten).await?;
-    deliver(sql, connection, &handled, number, now).await
+    deliver(sql, connection, &handled, number, RERUN_CLAIMS, now).await
 }
 
 fn binds(sought: &[Sought]) -> Binds {

@@ -6,16 +6,19 @@ use relaybus::{clock::Timestamp, event::EventId};
 use sqlx::Row;
 
 use crate::postgres::connection::session_connection::SessionConnection;
-use crate::postgres::encoding::args::{Binds, Time, decode_id, encode_ids, key_hash};
+use crate::postgres::encoding::args::{
+    Binds, Time, claims_column, decode_id, encode_ids, key_hash,
+};
 use crate::postgres::sql::Sql;
 
-/// Adds a delivery for `handler` to each of `events`, except those whose payloads are erased. Returns the number of
-/// added deliveries.
+/// Adds a delivery for `handler` to each of `events`, except those whose payloads are erased. Their version numbers
+/// begin at `claims`. Returns the number of added deliveries.
 pub(super) async fn deliver(
     sql: &Sql,
     connection: &mut SessionConnection,
     events: &[EventId],
     handler: i16,
+    claims: i64,
     now: Timestamp,
 ) -> sqlx::Result<usize> {
     if events.is_empty() {
@@ -48,6 +51,7 @@ pub(super) async fn deliver(
         .bind("lanes", lanes)
         .bind("due_times", due_times)
         .bind("due", None::<Time>)
-        .bind("now", Time::from(now));
+        .bind("now", Time::from(now))
+        .bind("claims", claims_column(claims));
     Ok(connection.rows(&sql.add_handlers, binds).await?.len())
 }

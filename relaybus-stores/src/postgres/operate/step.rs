@@ -229,7 +229,9 @@ impl<'a> PreparedStep<'a> {
                         .bind("parks", *parks);
                     connection.rows(&sql.give_up, binds).await?.len()
                 }
-                Change::Deliver(to, ids) => deliver(sql, connection, ids, number(to), now).await?,
+                Change::Deliver(to, ids) => {
+                    deliver(sql, connection, ids, number(to), 0, now).await?
+                }
                 Change::DeliverAgain(to, ids) => {
                     deliver_again(sql, connection, ids, (to, number(to)), now).await?
                 }

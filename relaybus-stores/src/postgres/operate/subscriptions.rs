@@ -6,6 +6,7 @@
 //!
 //! A subscription's mark is a snapshot, and each event has the id of its publishing transaction.
 
+use relaybus::clock::Timestamp;
 use relaybus::event::{EventId, EventType};
 use relaybus::store::operate::{Answer, Page, invalid_cursor};
 use relaybus::store::subscriptions::{Decide, EventSummary, Scan, Subscription, SubscriptionStore};
@@ -62,6 +63,12 @@ impl SubscriptionStore for Operator {
                 .await
                 .map(drop)
         })
+    }
+
+    fn oldest_event_at(&self) -> Answer<'_, Option<Timestamp>> {
+        let query = self.query(READING, &self.db.sql.oldest_event_at, Binds::default());
+        let times = query.fetch(|row| row.try_get_unchecked::<Time, _>(0));
+        self.answer(async { Ok(times.await?.pop().map(Timestamp::from)) })
     }
 
     fn advance_version(&self) -> Answer<'_, ()> {

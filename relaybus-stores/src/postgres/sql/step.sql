@@ -33,14 +33,15 @@ FROM found f WHERE t.ctid = f.tid AND t.claims = f.claims RETURNING 1
 
 -- name: discard_dead
 {>unchanged_dead}, gone AS (
-  DELETE FROM {deliveries} t USING found f WHERE t.ctid = f.tid AND t.claims = f.claims RETURNING t.event_id, t.handler
+  DELETE FROM {deliveries} t USING found f WHERE t.ctid = f.tid AND t.claims = f.claims RETURNING t.event_id, t.handler, t.claims
 ){>record_removals}
 
 -- name: record_removals
--- Ends a statement whose CTE `gone` deletes unhandled deliveries, and records their handlers with the events.
+-- Ends a statement whose CTE `gone` deletes unhandled deliveries, and records their handlers with the events. The event of
+-- a rerun stays handled: see `RERUN_CLAIMS`.
 , recorded AS (
   UPDATE {events} e SET removed = e.removed || g.handlers, {>keep_own_xid}
-  FROM (SELECT event_id, array_agg(handler) AS handlers FROM gone GROUP BY event_id) g WHERE e.id = g.event_id
+  FROM (SELECT event_id, array_agg(handler) AS handlers FROM gone WHERE claims < (1 << 30) GROUP BY event_id) g WHERE e.id = g.event_id
 ) SELECT 1 FROM gone
 
 -- name: backfill_error_ids

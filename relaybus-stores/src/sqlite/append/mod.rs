@@ -374,7 +374,7 @@ fn known_call(
     position: CallPosition,
 ) -> Call {
     let [begin, commit] = position.parts();
-    let mut binds = Binds::with_capacity(BINDS_PER_EVENT + 4);
+    let mut binds = Binds::with_capacity(BINDS_PER_EVENT + 5);
     binds.push("version", batch.subscriptions_version);
     let now = batch.now.as_micros();
     bind_event(&mut binds, &mut HandlerLists::default(), event, now);
@@ -382,6 +382,7 @@ fn known_call(
     binds.push("other_names", json_list(others));
     binds.push("alias", alias.map(|alias| encode_id(alias.as_str())));
     binds.push("erased", ERASED_HEADERS);
+    binds.push("extends", event.extends_known);
     let statement = sql.variant("receive", &[begin, ("rows", 1), commit]);
     Call::new(&statement, binds)
 }

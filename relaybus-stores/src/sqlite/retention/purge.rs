@@ -137,12 +137,13 @@ impl Retention {
             .with("before", before.as_micros())
             .with("limit", integer(limit));
         let statement = &self.db.sql.fixed.purge_old_dead;
-        let dead: Vec<(i64, String)> = self.db.connections.read_as(statement, binds).await?;
+        let dead: Vec<(i64, String, i64)> = self.db.connections.read_as(statement, binds).await?;
         let (mut calls, more) = (Vec::with_capacity(dead.len()), dead.len() >= limit);
-        for (seq, handler) in dead {
+        for (seq, handler, claims) in dead {
             let binds = Binds::default()
                 .with("seq", seq)
                 .with("handler", handler)
+                .with("claims", claims)
                 .with("before", before.as_micros());
             calls.push(Call::new(&self.db.sql.fixed.purge_dead, binds));
         }

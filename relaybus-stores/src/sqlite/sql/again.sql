@@ -19,7 +19,11 @@ LEFT JOIN {events} e ON e.id = asked.id ORDER BY asked.place;
 UPDATE {events} SET handlers = handlers || ' ' WHERE seq IN (SELECT e.seq FROM {>handled_events});
 DELETE FROM {completed_deliveries} WHERE handler = :to AND seq IN (SELECT e.seq FROM {>handled_events});
 INSERT INTO {place} (handler, due_at, seq, claims, attempts, key, moved)
-SELECT :to, coalesce(e.due_at - (e.unordered IS 2), :now), e.seq, 0, 0, CASE WHEN e.unordered IS NULL THEN e.key END, 1 FROM {>handled_events};
+SELECT :to, coalesce(e.due_at - (e.unordered IS 2), :now), e.seq, {>rerun_claims}, 0, CASE WHEN e.unordered IS NULL THEN e.key END, 1 FROM {>handled_events};
+
+-- name: rerun_claims
+-- `RERUN_CLAIMS`. The removal of a rerun is not recorded, because its event stays handled.
+(1 << 30)
 
 -- name: handled_events
 (SELECT :to AS handler) asked CROSS JOIN {events} e WHERE e.id IN (SELECT unhex(value) FROM json_each(:ids)) AND e.headers <> :erased

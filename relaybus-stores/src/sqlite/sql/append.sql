@@ -30,7 +30,7 @@ coalesce(:version = ({>subscriptions_version}), 1)
 
 -- name: receive
 -- Stores one event whose id may already exist, such as one from a broker. Writes nothing if the stored event has
--- another type or its payload is erased.
+-- another type or its payload is erased, or without `extends`.
 --
 -- `alias` is a fallback id for the new event, in case its own id belongs to a different event, such as one from another
 -- source. When `alias` is given, nothing is written if an event with either id exists. The caller must first check
@@ -41,17 +41,17 @@ coalesce(:version = ({>subscriptions_version}), 1)
 -- 2. The `SELECT` returns the stored event, if any, and how many of the new handlers it lacks.
 -- 3. The `INSERT` stores the event, or adds the missing deliveries to the stored event.
 -- binds: version rows.id rows.created_at rows.occurred_at rows.type rows.source rows.key rows.correlation rows.causation rows.payload
--- binds: rows.headers rows.handlers rows.due_at rows.unordered other_names alias erased
+-- binds: rows.headers rows.handlers rows.due_at rows.unordered other_names alias erased extends
 {#begin}BEGIN IMMEDIATE;
 {/begin}{#rows}DELETE FROM {sessions} WHERE id = -1;
 SELECT (SELECT count(*) FROM json_each(:rows.handlers) h
-  WHERE e.headers <> :erased AND NOT EXISTS (SELECT 1 FROM json_each(e.handlers) k WHERE k.value = h.value)),
+  WHERE :extends AND e.headers <> :erased AND NOT EXISTS (SELECT 1 FROM json_each(e.handlers) k WHERE k.value = h.value)),
   e.type, coalesce(e.source, ''), e.payload, coalesce(e.occurred_at, e.created_at), e.id IS :alias AS is_alias
 FROM {events} e WHERE e.id IN (:rows.id, :alias) ORDER BY is_alias DESC LIMIT 1;
 INSERT INTO {known_events} (id, created_at, occurred_at, type, source, key, correlation, causation, payload, headers, handlers, due_at, unordered)
 SELECT :rows.id, CASE WHEN {>is_current} THEN :rows.created_at END, :rows.occurred_at, :rows.type, :rows.source, :rows.key,
   :rows.correlation, :rows.causation, :rows.payload, :rows.headers, :rows.handlers, :rows.due_at, :rows.unordered
-WHERE NOT EXISTS (SELECT 1 FROM {events} WHERE id IN (:rows.id, :alias) AND (:alias IS NOT NULL OR headers = :erased
+WHERE NOT EXISTS (SELECT 1 FROM {events} WHERE id IN (:rows.id, :alias) AND (:alias IS NOT NULL OR NOT :extends OR headers = :erased
   OR type <> :rows.type AND type NOT IN (SELECT value FROM json_each(:other_names))));
 {/rows}{#commit}COMMIT;{/commit}
 

@@ -50,11 +50,11 @@ DELETE FROM {completed_deliveries} WHERE seq IN ({>purged_events});
 SELECT CAST(j.key AS INTEGER) FROM json_each(:events) j WHERE NOT EXISTS (SELECT 1 FROM {events} e WHERE e.seq = CAST(j.key AS INTEGER))
 
 -- name: purge_old_dead
-SELECT seq, handler FROM {dead} l WHERE died_at < :before AND NOT {>is_parked} ORDER BY died_at LIMIT :limit + 0;
+SELECT seq, handler, claims FROM {dead} l WHERE died_at < :before AND NOT {>is_parked} ORDER BY died_at LIMIT :limit + 0;
 
 -- name: purge_dead
-DELETE FROM {dead} AS l WHERE seq = :seq AND handler = :handler AND died_at < :before AND NOT {>is_parked};
-UPDATE {events} SET removed = concat(removed, :handler, char(10)) WHERE seq = :seq AND changes() > 0;
+DELETE FROM {dead} AS l WHERE seq = :seq AND handler = :handler AND claims = :claims AND died_at < :before AND NOT {>is_parked};
+UPDATE {events} SET removed = concat(removed, :handler, char(10)) WHERE seq = :seq AND changes() > 0 AND :claims < {>rerun_claims};
 
 -- name: finished_events
 -- The events among `ids`, a JSON list of hexadecimal ids, whose payloads can be erased: they are not erased yet and

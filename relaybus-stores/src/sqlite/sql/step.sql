@@ -19,7 +19,7 @@ SELECT d.handler, min(j.value ->> 3), d.seq, d.claims + 1, 0, d.key, d.last_erro
 
 -- name: discard
 UPDATE {events} SET removed = concat(removed, g.names) FROM (
-  SELECT d.seq, group_concat(d.handler || char(10), '') AS names FROM {>unchanged_dead} GROUP BY d.seq) g WHERE {events}.seq = g.seq;
+  SELECT d.seq, group_concat(d.handler || char(10), '') AS names FROM {>unchanged_dead} AND d.claims < {>rerun_claims} GROUP BY d.seq) g WHERE {events}.seq = g.seq;
 {>delete_dead}
 
 -- name: delete_dead

@@ -8,7 +8,7 @@ use crate::memory::state::{Place, State, Status};
 use crate::store::operate::{
     Change, Delivery, DeliveryOutcome, ErrorId, Pause, PauseTarget, Record, Step,
 };
-use crate::store::{DeliveryId, DeliveryStatus, is_erased};
+use crate::store::{DeliveryId, DeliveryStatus, RERUN_CLAIMS, is_erased};
 
 /// Whether a change found its row.
 type Hit = Option<()>;
@@ -103,9 +103,10 @@ impl State {
     }
 
     pub(in crate::memory) fn remove_unhandled(&mut self, place: Place) -> Hit {
+        let is_first: bool = self.delivery(place)?.1.claims < RERUN_CLAIMS;
         self.set_status(place, None, |_| {});
         let row = self.events.get_mut(&place.position)?;
-        row.removed.push(place.queue);
+        row.removed.extend(is_first.then_some(place.queue));
         Some(())
     }
 
@@ -149,7 +150,11 @@ impl State {
         (outcome == DeliveryOutcome::Done && !is_erased(&row.event)).then_some(())?;
         row.handlers.retain(|had| *had != place.queue);
         self.set_status(place, None, |_| {});
-        self.deliver(handler, event, now)
+        self.deliver(handler, event, now)?;
+        self.set_status(place, Some(Status::Pending), |own| {
+            own.claims = RERUN_CLAIMS
+        });
+        Some(())
     }
 
     fn pause(&mut self, pause: &Pause) -> Hit {

@@ -173,6 +173,7 @@ impl<I: Interceptor> SubscriptionStore for Through<I> {
         fn advance_version() -> ();
         fn open_transactions() -> Vec<String>;
         fn prepared_transactions() -> Vec<String>;
+        fn oldest_event_at() -> Option<Timestamp>;
         fn prepare_handlers(handlers: &'a [HandlerId]) -> ();
         fn scan_events(scan: Scan<'a>, after: Option<&'a str>, limit: usize) -> Page<EventSummary>;
     }

@@ -99,7 +99,8 @@ pub enum Change {
     /// the delayed events of a key join it in due order. An erased event gets no delivery.
     Deliver(HandlerId, Vec<EventId>),
     /// Creates a new delivery, as [`Deliver`](Self::Deliver) does, of each listed event whose delivery to the handler is
-    /// [done](super::DeliveryOutcome::Done). It replaces the entry in the completion history. A purge or an erasure that has
+    /// [done](super::DeliveryOutcome::Done). Its version number begins at [`RERUN_CLAIMS`](crate::store::RERUN_CLAIMS), and no
+    /// removal of it is recorded, so the event stays done. It replaces the entry in the completion history. A purge or an erasure that has
     /// found the event finished before must then spare it.
     DeliverAgain(HandlerId, Vec<EventId>),
     /// Pauses a handler or key, even if the handler has no deliveries yet. If the target is already paused, the

@@ -1,15 +1,13 @@
-//! Repeating handled deliveries, one at a time and as the rebuild of a read model.
+//! Repeating handled deliveries, one at a time and with a backfill.
 
 use std::os::unix::process::ExitStatusExt;
 use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
 use std::sync::{Arc, Mutex};
-use std::time::Duration;
 
 use relaybus::admin::{Action, ActionRecord, Actor, Count, DeadLetters, PauseTarget, Plan};
-use relaybus::bus::{RelayBusBuilder, RetainPayloads, RetentionOptions};
+use relaybus::bus::{RelayBusBuilder, RetentionOptions};
 use relaybus::event::{EventId, OrderingKey};
-use relaybus::store::operate::Existing;
-use relaybus::store::{DeliveryId, EventStore, StateKind};
+use relaybus::store::DeliveryId;
 use relaybus::{DeadLettered, Envelope, Error, Handler, Route, State, consumer, handlers};
 use relaybus_testing::{InMemoryTransport, published};
 use relaybus_tests::database::TestDatabase;
@@ -17,8 +15,8 @@ use relaybus_tests::deployment::{Opened, number_of, opened};
 use tokio::sync::watch;
 
 use super::kit::{
-    Bus, HOUR, Handled, Store, Trap, act, api, batch, builder, built, claims, finish, id, in_time,
-    publish, publisher, run, started, until,
+    Bus, HOUR, Handled, Store, Trap, act, api, backfill, batch, builder, built, claims, finish, id,
+    in_time, publish, publisher, run, started, until,
 };
 use crate::checks::by_key;
 use crate::processes::spawn;
@@ -205,93 +203,43 @@ pub(crate) async fn the_death_of_a_repeated_delivery_is_announced_too(database: 
     assert_eq!(published::<DeadLettered>(&bus).await.len(), 2);
 }
 
-pub(crate) async fn a_rebuild_is_rejected_after_an_operators_purge(database: &TestDatabase) {
-    let ledger = Handled::default();
-    let bus: Bus = start(keeping(database).await.handler(ledger.handler("ledger"))).await;
-    publish(&publisher(database, 30 * 24 * HOUR).await, batch(0..3)).await;
-    ledger.expect(0..3).await;
+pub(crate) async fn a_backfill_says_where_history_begins_and_repeats_only_since_a_time(
+    database: &TestDatabase,
+) {
+    let bus: Bus = started(database, [Handled::default().handler("ledger")]).await;
     in_time(bus.until_idle()).await.unwrap();
-    // Neither a restart, a script, retention nor a purge without deletions loses the history.
-    start(keeping(database).await).await.stop().await.unwrap();
-    keeping(database)
+    let notes = async || plan(&bus, backfill("ledger")).await.notes.join("\n");
+    assert!(notes().await.contains("the store has no events"));
+    publish(&publisher(database, 100 * 24 * HOUR).await, batch([0])).await;
+    publish_numbered(&bus, [1]).await;
+    let day: String = bus
+        .admin()
+        .now()
         .await
-        .build()
         .unwrap()
-        .drain()
-        .await
-        .unwrap();
-    assert_eq!(api(database).await.purge_expired().await.unwrap().events, 0);
-    let purge = |age: Duration| Action::Purge {
-        completed: Some(age),
-        dead: None,
-    };
-    assert_eq!(act(&bus, purge(HOUR)).await, 0);
-    let stale: Plan = plan(&bus, rebuild("ledger")).await;
+        .before(100 * 24 * HOUR)
+        .to_string();
+    let notes: String = notes().await;
+    assert!(
+        notes.contains(&format!("oldest event is from {}", &day[..10])),
+        "{notes}"
+    );
 
-    // SQLite keeps its newest event.
-    publish(&bus, batch([3])).await;
-    until("events are purged", async || {
-        act(&bus, purge(Duration::ZERO)).await > 0
-    })
-    .await;
-    assert_rejected(&bus, "was a purge").await;
-    let error = bus.admin().act(stale, &Actor::new("test"), "").await;
-    assert!(error.unwrap_err().to_string().contains("was a purge"));
-    assert_eq!(bus.admin().pauses().await.unwrap(), []);
-    finish([bus]).await;
-}
-
-pub(crate) async fn a_rebuild_is_rejected_if_events_were_not_kept_from_the_start(
-    database: &TestDatabase,
-) {
-    run(database, [Handled::default().handler("ledger")]).await;
-    let bus: Bus = start(keeping(database).await).await;
-    assert_rejected(&bus, "keep_completed()").await;
-    bus.stop().await.unwrap();
-}
-
-pub(crate) async fn a_rebuild_is_rejected_if_retention_erases_payloads(database: &TestDatabase) {
-    let retention = RetentionOptions::default().keep_completed();
-    let erasing = builder(database, None).await;
-    let erasing = erasing.retention(retention.payloads(RetainPayloads::None));
-    let bus: Bus = start(erasing.handler(Handled::default().handler("ledger"))).await;
-    assert_rejected(&bus, "retention erases").await;
-    finish([bus]).await;
-}
-
-/// Releases before 0.12.0 purged without recording a start.
-pub(crate) async fn a_rebuild_is_rejected_if_the_store_is_older_than_its_records(
-    database: &TestDatabase,
-) {
-    publish(&api(database).await, batch([0])).await;
-    let handler: Handler = Handled::default().handler("ledger");
-    let bus: Bus = start(keeping(database).await.handler(handler)).await;
-    assert_rejected(&bus, "keep_completed()").await;
-    finish([bus]).await;
-}
-
-pub(crate) async fn a_rebuild_is_rejected_once_the_record_was_cleared_or_rewritten(
-    database: &TestDatabase,
-) {
-    let handler: Handler = Handled::default().handler("ledger");
-    let bus: Bus = start(keeping(database).await.handler(handler)).await;
-    let (state, name) = (&bus.store().parts().state, "completed=forever");
-    let records = state.read_state(StateKind::Retention, "").await.unwrap();
-    let (_, body) = records.iter().find(|record| record.0 == name).unwrap();
-    // Release 0.12.0 writes the record without that field.
-    for (body, is_allowed) in [(&body.replace("isFromStart", "other"), false), (body, true)] {
-        let written = state.write_state(StateKind::Retention, name, Some(body), Existing::Replace);
-        written.await.unwrap();
-        assert_eq!(
-            bus.admin().plan(rebuild("ledger")).await.is_ok(),
-            is_allowed
+    let (handler, since) = (id("ledger"), None);
+    let whole = Action::BackfillAgain { handler, since };
+    let mut forged: Plan = plan(&bus, rebuild("ledger")).await;
+    forged.action = whole.clone();
+    let (admin, actor) = (bus.admin(), Actor::new("test"));
+    for error in [
+        admin.plan(whole).await.unwrap_err(),
+        admin.act(forged, &actor, "").await.unwrap_err(),
+    ] {
+        assert!(
+            error.to_string().contains("Rebuilding a read model"),
+            "{error}"
         );
     }
-    let setting: String = name.to_owned();
-    act(&bus, Action::ClearRetention { setting }).await;
-    // The bus records its setting again.
-    bus.purge_expired().await.unwrap();
-    assert_rejected(&bus, "keep_completed()").await;
+    assert_eq!(admin.pauses().await.unwrap(), []);
     finish([bus]).await;
 }
 
@@ -335,18 +283,6 @@ pub(crate) async fn a_rebuild_that_is_interrupted_and_killed_repeats_each_event_
     rebuilt.assert(0..EVENTS);
 }
 
-/// Checks that only a backfill without `since` is rejected.
-async fn assert_rejected(bus: &Bus, cause: &str) {
-    let error: String = (bus.admin().plan(rebuild("ledger")).await.unwrap_err()).to_string();
-    assert!(
-        error.contains(cause) && error.contains("`--since`"),
-        "{error}"
-    );
-    let (handler, since) = (id("ledger"), Some(relaybus::clock::Timestamp::EPOCH));
-    let partial: Plan = plan(bus, Action::BackfillAgain { handler, since }).await;
-    assert!(partial.warnings.concat().contains(cause), "{partial:?}");
-}
-
 async fn keeping(database: &TestDatabase) -> RelayBusBuilder<Store> {
     let retention = RetentionOptions::default().keep_completed();
     builder(database, None).await.retention(retention)
@@ -363,7 +299,7 @@ pub(super) async fn start(builder: RelayBusBuilder<Store>) -> Bus {
 }
 
 /// Each event's id is its number.
-async fn publish_numbered(bus: &Bus, numbers: impl IntoIterator<Item = u32>) {
+pub(super) async fn publish_numbered(bus: &Bus, numbers: impl IntoIterator<Item = u32>) {
     for number in numbers {
         let publish = bus.publish_detached(opened(number));
         publish.id(number.to_string()).await.unwrap();
@@ -379,7 +315,7 @@ async fn execute(bus: &Bus, plan: &Plan) -> ActionRecord {
     admin.act(plan.clone(), &actor, "").await.unwrap()
 }
 
-fn again(handler: &str, number: u32) -> Action {
+pub(super) fn again(handler: &str, number: u32) -> Action {
     Action::DeliverAgain {
         delivery: delivery(handler, number),
     }
@@ -388,11 +324,11 @@ fn again(handler: &str, number: u32) -> Action {
 fn rebuild(handler: &str) -> Action {
     Action::BackfillAgain {
         handler: id(handler),
-        since: None,
+        since: Some(relaybus::clock::Timestamp::EPOCH),
     }
 }
 
-fn delivery(handler: &str, number: u32) -> DeliveryId {
+pub(super) fn delivery(handler: &str, number: u32) -> DeliveryId {
     DeliveryId::new(id(handler), EventId::new(number.to_string()).unwrap())
 }
 

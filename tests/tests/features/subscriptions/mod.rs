@@ -7,6 +7,7 @@ pub(crate) mod owed;
 pub(crate) mod questions;
 pub(crate) mod races;
 pub(crate) mod receivers;
+pub(crate) mod reruns;
 mod stress;
 pub(crate) mod waiting;
 
