@@ -9,6 +9,7 @@
 mod effort;
 mod figures;
 mod headline;
+mod ids;
 mod labels;
 #[cfg(feature = "mongodb")]
 mod mongodb;
@@ -77,6 +78,12 @@ fn main() -> Result<(), BoxError> {
         let measure = || mongodb::scheduling(smoke);
         run_group("mongodb-scheduling", mongodb::version()?, smoke, &measure)?;
     }
+    #[cfg(feature = "mongodb")]
+    if is_wanted("mongodb-ids") {
+        run_group("mongodb-ids", mongodb::version()?, smoke, &|| {
+            mongodb::ids(smoke)
+        })?;
+    }
     #[cfg(feature = "postgres")]
     for group in postgres::GROUPS.iter().filter(|group| is_wanted(group)) {
         if !(smoke && wanted.is_empty() && postgres::is_slow(group)) {
@@ -88,9 +95,14 @@ fn main() -> Result<(), BoxError> {
 
 fn all_groups() -> impl Iterator<Item = &'static str> {
     let groups: &[&[&str]] = &[
-        &["sqlite-scheduling", "sqlite-processes", "sqlite-headline"],
+        &[
+            "sqlite-ids",
+            "sqlite-scheduling",
+            "sqlite-processes",
+            "sqlite-headline",
+        ],
         #[cfg(feature = "mongodb")]
-        &["mongodb-headline", "mongodb-scheduling"],
+        &["mongodb-headline", "mongodb-ids", "mongodb-scheduling"],
         #[cfg(feature = "postgres")]
         postgres::GROUPS,
     ];
@@ -108,7 +120,10 @@ fn run_in_own_process(group: &str) -> Result<(), BoxError> {
 
 /// Runs the wanted groups among those that need no server.
 fn run_embedded(smoke: bool, is_wanted: &dyn Fn(&str) -> bool) -> Result<(), BoxError> {
-    let groups: [(&str, &dyn Fn() -> Outcome); 2] = [
+    let groups: [(&str, &dyn Fn() -> Outcome); 3] = [
+        ("sqlite-ids", &|| {
+            runtime::runtime()?.block_on(ids::measure(tempfile::tempdir()?, smoke))
+        }),
         ("sqlite-scheduling", &|| sqlite::scheduling(smoke)),
         ("sqlite-processes", &|| {
             let time = Duration::from_millis(if smoke { 200 } else { 5_000 });

@@ -1,4 +1,4 @@
-//! The MongoDB server of a run, and the group `mongodb-scheduling`.
+//! The MongoDB server of a run, and the groups `mongodb-scheduling` and `mongodb-ids`.
 
 use std::sync::Arc;
 
@@ -37,6 +37,11 @@ async fn database() -> Result<Database, BoxError> {
 /// Priorities and tenants.
 pub(crate) fn scheduling(smoke: bool) -> Outcome {
     runtime()?.block_on(async { scheduling::measure(database().await?, smoke).await })
+}
+
+/// A batch with ids.
+pub(crate) fn ids(smoke: bool) -> Outcome {
+    runtime()?.block_on(async { crate::ids::measure(database().await?, smoke).await })
 }
 
 impl scheduling::Database for Database {

@@ -1,6 +1,8 @@
 //! Test utilities for applications that use relaybus, and contract test suites for custom stores and transports.
 //!
 //! For testing an application:
+//! - [`drain()`] runs the due deliveries, and panics if a handler has failed.
+//! - [`pending_timers`] lists the timers of an event type, and [`fire_timer`] fires one now.
 //! - [`published()`] returns the events that your code published, without needing a handler.
 //! - [`HandlerContextBuilder`] builds a `HandlerContext`, so that a test can call a handler directly.
 //! - [`Recorder`] is a handler that records its events and can be told to fail. A test can wait until it has handled a
@@ -28,6 +30,7 @@
 #[cfg(feature = "schema")]
 mod catalog_snapshots;
 mod codec_contract;
+mod drain;
 mod fake_clock;
 pub mod fault;
 mod handler_context;
@@ -38,6 +41,7 @@ mod published;
 mod recorder;
 pub mod simulation;
 pub mod store_suite;
+mod timers;
 pub mod transport_suite;
 
 #[cfg(feature = "schema")]
@@ -46,6 +50,7 @@ pub use catalog_snapshots::check_catalog_snapshot;
 #[doc(hidden)]
 pub use catalog_snapshots::check_catalog_snapshot_strictly;
 pub use codec_contract::{CodecCase, CodecContract, CodecContractError};
+pub use drain::drain;
 pub use fake_clock::{FakeClock, PointInTime};
 pub use handler_context::HandlerContextBuilder;
 pub use in_memory_transport::{InMemoryBroker, InMemoryTransport, Published};
@@ -53,4 +58,5 @@ pub use linked_handlers::check_linked_handlers;
 pub use published::published;
 pub use recorder::Recorder;
 pub use store_suite::StoreFactory;
+pub use timers::{PendingTimer, fire_timer, pending_timers};
 pub use transport_suite::TransportFactory;

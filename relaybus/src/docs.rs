@@ -26,6 +26,7 @@ page!(publishing, include_str!("../docs/publishing.md"));
 page!(handlers, include_str!("../docs/handlers.md"));
 page!(subscriptions, include_str!("../docs/subscriptions.md"));
 page!(changing, include_str!("../docs/changing.md"));
+page!(moving, include_str!("../docs/moving.md"));
 page!(jobs, include_str!("../docs/jobs.md"));
 page!(scheduling, include_str!("../docs/scheduling.md"));
 page!(batches, include_str!("../docs/batches.md"));

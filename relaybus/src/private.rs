@@ -7,6 +7,7 @@ pub use inventory;
 pub use serde;
 
 pub use crate::admin::overview::in_version_order;
+pub use crate::bus::boxed::fire_due_timers;
 pub use crate::bus::error_probe::ErrorProbe;
 pub use crate::bus::scope::{TransactionScope, rerun_transaction, run_transaction};
 pub use crate::catalog::contract::{ContractPart, belongs, consumes};
@@ -30,6 +31,7 @@ pub use crate::catalog::{
     MemberOf, Module, SubsetOf,
 };
 pub use crate::context::{HandlerContext, context_without_bus};
+pub use crate::engine::event_of_timer;
 pub use crate::envelope::{Envelope, RawPayload};
 pub use crate::error::{BoxError, Error, Result};
 pub use crate::escaped::Escaped;

@@ -27,7 +27,8 @@ pub const KEYS: u32 = 10;
 #[event("account.opened.v1", key = key)]
 pub struct Opened {
     key: u32,
-    number: u32,
+    /// Identifies the event in a test.
+    pub number: u32,
 }
 
 /// The event type that only version 2 handles.

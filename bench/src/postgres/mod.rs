@@ -33,6 +33,7 @@ pub(crate) const GROUPS: &[&str] = &[
     "postgres-latency",
     "postgres-workers",
     "postgres-scheduling",
+    "postgres-ids",
     "postgres-sustained",
     "postgres-fleet",
     #[cfg(feature = "kafka")]
@@ -106,6 +107,7 @@ async fn group_of(group: &str, server: &mut Server, extent: Extent) -> Result<Re
         "postgres-latency" => latency::run(server, rounds.min(3), percent).await,
         "postgres-workers" => workers::run(server, rounds.min(3), percent).await,
         "postgres-scheduling" => scheduling::run(server, percent < 100).await,
+        "postgres-ids" => scheduling::ids(server, percent < 100).await,
         "postgres-sustained" => sustained::run(percent).await,
         "postgres-fleet" => sustained::fleet::run(percent).await,
         #[cfg(feature = "kafka")]

@@ -26,6 +26,15 @@ pub(super) async fn run(server: &mut Server, smoke: bool) -> Result<Report, BoxE
     Ok(report)
 }
 
+pub(super) async fn ids(server: &mut Server, smoke: bool) -> Result<Report, BoxError> {
+    let mut report = Report::new("ids");
+    for figure in crate::ids::measure(&mut *server, smoke).await? {
+        report.add(figure, Goal::None);
+    }
+    server.drop(DATABASE).await?;
+    Ok(report)
+}
+
 impl Database for &mut Server {
     const EVENTS: usize = 10_000;
 

@@ -10,7 +10,7 @@ use axum::http::{HeaderMap, StatusCode};
 use axum::{Json, Router};
 use relaybus::{RelayBus, store::EventStore};
 use relaybus_testing::simulation::{Run, Simulation};
-use relaybus_testing::{FakeClock, published};
+use relaybus_testing::{FakeClock, drain, fire_timer, pending_timers, published};
 use serde_json::Value;
 use tempfile::TempDir;
 use tokio::net::TcpListener;
@@ -55,7 +55,7 @@ async fn a_customer_owes_the_total_of_their_unpaid_orders() {
     let test = Test::new(None).await;
     let [paid, _open] = [test.place(1).await, test.place(2).await];
     pay(test.shop(), Path(paid)).await.unwrap();
-    test.shop.bus.drain().await.unwrap();
+    drain(&test.shop.bus).await;
     let Json(ann) = customer(test.shop(), Path(ANN.to_owned())).await.unwrap();
     assert_eq!((ann.owed, ann.spent), (1000, 1000));
 }
@@ -64,7 +64,7 @@ async fn a_customer_owes_the_total_of_their_unpaid_orders() {
 async fn an_order_is_answered_with_the_new_balance() {
     let mut test = Test::new(None).await;
     test.place(1).await;
-    test.shop.bus.drain().await.unwrap();
+    drain(&test.shop.bus).await;
     test.shop.balance_timeout = DAY;
     let (email, total) = (ANN.to_owned(), 500);
     let request = place(
@@ -74,7 +74,7 @@ async fn an_order_is_answered_with_the_new_balance() {
     );
     let request = tokio::spawn(request);
     while !request.is_finished() {
-        test.shop.bus.drain().await.unwrap();
+        drain(&test.shop.bus).await;
     }
     let (_, Json(placed)) = request.await.unwrap().unwrap();
     assert_eq!(placed.balance.unwrap().owed, 1500);
@@ -105,7 +105,7 @@ async fn a_failed_email_is_retried_unless_the_provider_rejected_it() {
 async fn a_rejected_shipment_opens_one_ticket() {
     let test = Test::new(None).await;
     let (bus, order_id) = (&test.shop.bus, test.place(1).await);
-    bus.drain().await.unwrap();
+    drain(bus).await;
     *test.next_status.lock().unwrap() = Some(StatusCode::UNPROCESSABLE_ENTITY);
     pay(test.shop(), Path(order_id)).await.unwrap();
     test.advance_days(1).await;
@@ -126,9 +126,11 @@ async fn only_an_unpaid_order_gets_a_reminder() {
     let test = Test::new(None).await;
     let [paid, open] = [test.place(1).await, test.place(2).await];
     pay(test.shop(), Path(paid)).await.unwrap();
-    test.advance_days(2).await;
+    test.clock.advance(2 * DAY).await;
+    drain(&test.shop.bus).await;
     let before = test.sent().len();
-    test.advance_days(1).await;
+    test.clock.advance(DAY).await;
+    drain(&test.shop.bus).await;
     assert_eq!(
         test.sent()[before..],
         [format!("Your order {open} is awaiting payment.")]
@@ -144,16 +146,20 @@ async fn only_an_unpaid_order_is_cancelled_by_its_timer() {
         test.place(3).await,
     ];
     let bus = &test.shop.bus;
-    test.advance_days(6).await;
     pay(test.shop(), Path(paid)).await.unwrap();
     cancel(test.shop(), Path(cancelled)).await.unwrap();
-    assert!(published::<PaymentOverdue>(bus).await.is_empty());
-    test.advance_days(1).await;
-    let fired = published::<PaymentOverdue>(bus).await;
+    let timers = pending_timers::<PaymentOverdue>(bus).await;
+    let in_a_week = bus.admin().now().await.unwrap().after(7 * DAY);
     assert_eq!(
-        Vec::from_iter(fired.iter().map(|event| event.payload.order_id)),
-        [unpaid]
+        Vec::from_iter(
+            timers
+                .iter()
+                .map(|timer| (timer.payload.order_id, timer.due_at))
+        ),
+        [(unpaid, in_a_week)]
     );
+    fire_timer(bus, &timers[0].name).await;
+    drain(bus).await;
     assert!(matches!(
         pay(test.shop(), Path(unpaid)).await,
         Err(Error::Closed(_))
@@ -272,6 +278,7 @@ impl Test {
         id
     }
 
+    /// Also runs the deliveries that become due, and lets their handlers fail.
     async fn advance_days(&self, days: u32) {
         self.clock.advance(days * DAY).await;
         self.shop.bus.drain().await.unwrap();

@@ -19,9 +19,12 @@ use crate::kit::{self, Schema};
 struct Steps(String);
 
 async fn perform(steps: &str, tx: &mut PgConnection) -> Result<(), BoxError> {
-    let write = format!("INSERT INTO effects VALUES ($steps${steps}$steps$)");
+    let mut write = format!("INSERT INTO effects VALUES ($steps${steps}$steps$)");
     for step in steps.split(", ") {
         match step {
+            _ if let Some(schema) = step.strip_prefix("in ") => {
+                write = write.replacen("effects", &format!("{schema}.effects"), 1)
+            }
             "write" => _ = tx.execute(AssertSqlSafe(&*write)).await?,
             "nested" => {
                 let mut nested = tx.begin().await?;
@@ -190,12 +193,17 @@ async fn a_handler_that_has_committed_is_dead_lettered_if_a_shutdown_or_a_layer_
     tokio::join!(check(None), check(Some(2)), check(Some(3_600)));
 }
 
+/// Behind a pooler, no guard rejects the write.
+#[cfg(unix)]
 #[tokio::test]
 async fn an_event_that_writes_after_ending_a_shared_transaction_does_not_run_again() {
-    let schema = Schema::new();
-    let builder = RelayBus::builder(open(&schema, true).await);
+    let (schema, pooler) = (Schema::new(), crate::pooled::start(crate::pooled::IGNORING));
+    open(&schema, true).await;
+    let store = PostgresStore::with_options(kit::options().host("127.0.0.1").port(pooler.port()));
+    let builder = RelayBus::builder(store.schema(&schema.name).build().unwrap());
     let bus = builder.handlers(handlers![sharing]).build().unwrap();
-    let cases = ["write", "ROLLBACK, write", "SELECT 1, write"].map(str::to_owned);
+    let path: String = format!("in {}", schema.name);
+    let cases = ["SELECT 0", "ROLLBACK", "SELECT 1"].map(|first| format!("{first}, {path}, write"));
     publish(&bus, &cases).await;
     bus.drain().await.unwrap();
     bus.stop().await.unwrap();

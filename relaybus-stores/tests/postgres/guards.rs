@@ -199,8 +199,8 @@ async fn a_savepoint_costs_no_attempt_when_events_share_a_transaction() {
 #[tokio::test]
 async fn a_handler_that_ends_its_transaction_is_not_retried() {
     for (is_supplied, steps, rows) in [
-        (true, ["COMMIT", WRITE, "SELECT 1 / 0"], 1),
-        (true, [CANCELLED, WRITE, "SELECT 1"], 1),
+        (true, [WRITE, "COMMIT", WRITE], 1),
+        (true, [WRITE, CANCELLED, WRITE], 0),
         (false, [WRITE, "COMMIT", WRITE], 1),
         (false, [WRITE, CANCELLED, WRITE], 0),
     ] {

@@ -177,7 +177,7 @@ async fn transactions_on_a_supplied_pool_override_only_the_documented_settings()
         for chains in [false, true] {
             let pool = PgPool::connect_lazy(&url).unwrap();
             let store = PostgresStore::with_pool(pool.clone()).chain_transactions(chains);
-            check_transactions(store, &url.parse().unwrap(), &[]).await;
+            check_transactions(store, &url.parse().unwrap(), GUARD).await;
             pool.close().await;
         }
     }

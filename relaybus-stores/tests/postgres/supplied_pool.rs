@@ -1,15 +1,17 @@
-//! What becomes of the store's own connections when the application closes the pool that it has supplied.
+//! A pool that the application supplies: its size, and what becomes of the store's own connections when it closes.
 
 use std::sync::Arc;
 
 use relaybus::{DispatcherOptions, Envelope, Event, Handler, RelayBus};
+use relaybus_servers::wait::until;
 use relaybus_stores::PostgresStore;
 use serde::{Deserialize, Serialize};
 use sqlx::PgPool;
-use tokio::sync::Barrier;
+use tokio::sync::{Barrier, Semaphore};
 
 use crate::admin_kit::Desk;
 use crate::kit::{Schema, options};
+use crate::log::Warnings;
 
 #[derive(Event, Serialize, Deserialize)]
 #[event("note.v1")]
@@ -59,4 +61,35 @@ async fn closing_a_supplied_pool_closes_the_stores_connections_too() {
         assert_eq!(bus.statistics().await.unwrap().pending, 1);
         bus.stop().await.unwrap();
     }
+}
+
+#[relaybus::consumer(Note, id = "gated", transactional)]
+async fn gated(_: Note, _: &mut sqlx::PgConnection, gate: relaybus::State<Semaphore>) {
+    drop(gate.acquire().await);
+}
+
+#[tokio::test]
+async fn a_default_pool_causes_a_warning_only_once_handlers_have_exhausted_it() {
+    let (schema, warnings, gate) = (
+        Schema::new(),
+        Warnings::collect(),
+        Arc::new(Semaphore::new(0)),
+    );
+    let store = PostgresStore::with_pool(PgPool::connect_lazy_with(options())).schema(&schema.name);
+    let bus = RelayBus::builder(store.build().unwrap()).provide_shared(gate.clone());
+    let bus = bus.handlers(relaybus::handlers![gated]).build().unwrap();
+    bus.start().await.unwrap();
+    bus.until_idle().await.unwrap();
+    assert_eq!(warnings.count("pool"), 0);
+    bus.publish_all_detached([(); 10].map(|()| Note {}))
+        .await
+        .unwrap();
+    // Ten handlers need 14 connections, of which a quarter is for waiting publishers and an eighth for the application.
+    until("the size is named", async || {
+        warnings.count("max_connections=14") == 1
+    })
+    .await;
+    gate.close();
+    bus.until_idle().await.unwrap();
+    bus.stop().await.unwrap();
 }

@@ -333,7 +333,7 @@ impl Lifecycle {
         }
     }
 
-    async fn fire_timers(&self) -> Result {
+    pub(super) async fn fire_timers(&self) -> Result {
         if !self.engine.store.backend().capabilities().timers {
             return Ok(());
         }
@@ -349,10 +349,8 @@ impl Lifecycle {
             warnings::warn_about_none_found(engine);
         }
         engine.warn_about_forgotten_handlers();
-        let capabilities = engine.store.backend().capabilities();
         warnings::warn_about_copied_type_names(engine);
         warnings::warn_about_copied_former_names(engine);
-        warnings::warn_about_connections(engine, capabilities);
         // `setup` logs missing indexes itself. Only `status` then shows the other problems.
         if !engine.options.setup_store {
             warnings::warn_about_the_database(engine).await;

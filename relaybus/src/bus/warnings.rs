@@ -6,7 +6,6 @@ use crate::engine::Engine;
 use crate::escaped::Escaped;
 use crate::event::{EventType, TakenType};
 use crate::handler_id::HandlerId;
-use crate::store::Capabilities;
 use crate::store::operate::Counting;
 
 pub(super) fn log_start(engine: &Engine) {
@@ -91,35 +90,6 @@ pub(super) fn warn_about_copied_former_names(engine: &Engine) {
             ?event_types,
             "several event types have the same former name, so an event with that name runs the handlers of all: \
              if the attribute was copied, remove `formerly` from the other types"
-        );
-    }
-}
-
-/// Handlers whose transactions wait for each other hold their slots meanwhile, and everybody else
-/// waits for those.
-pub(super) fn warn_about_connections(engine: &Engine, capabilities: Capabilities) {
-    let Some(most) = capabilities.handler_transactions else {
-        return;
-    };
-    let concurrency = engine.options.dispatcher.concurrency;
-    let transactional = engine
-        .handlers
-        .by_id
-        .values()
-        .filter(|handler| handler.transactional);
-    let slots = |has_own: bool| -> usize {
-        let handlers = transactional
-            .clone()
-            .filter(|handler| handler.global.are_set() == has_own);
-        handlers.map(|handler| handler.slots(concurrency)).sum()
-    };
-    let wanted: usize = slots(false).min(concurrency) + slots(true);
-    if engine.options.dispatcher.enabled && wanted > most {
-        tracing::warn!(
-            handlers = wanted,
-            transactions = most,
-            "more transactional handlers can run at once than the store's connection pool has connections for, so some will wait and hold \
-             their concurrency slots: raise the pool's `max_connections`, or lower the dispatcher's `concurrency`"
         );
     }
 }

@@ -50,6 +50,7 @@ pub(crate) use store_time::StoreTime;
 pub(crate) use subscribers::Known;
 pub(crate) use takers::Origin;
 pub(crate) use timer_body::TimerBody;
+pub use timer_body::event_of_timer;
 pub(crate) use waiters::Waiters;
 pub(crate) use wake::Wake;
 

@@ -107,3 +107,11 @@ impl TimerBody {
         Ok(event)
     }
 }
+
+/// Not public API. The event that the timer with this body publishes if it fires `at` that time.
+///
+/// # Errors
+/// Fails if this release cannot read the timer.
+pub fn event_of_timer(body: &str, at: Timestamp) -> Result<Envelope> {
+    Ok(TimerBody::decode(body)?.event(at)?.envelope)
+}

@@ -1,6 +1,7 @@
 //! A batch of events that are published with one call.
 
 use super::draft::Draft;
+use super::request::EventOptions;
 use crate::event::Event;
 
 /// An ordered list of events to publish together. The events can have different types.
@@ -36,6 +37,15 @@ impl EventBatch {
     /// Adds an event to the end of the batch.
     pub fn push<E: Event>(&mut self, event: &E) {
         self.drafts.push(Draft::of(event));
+    }
+
+    /// Adds an event with its own options, such as an id: `batch.push_with(&scan, EventOptions::new().id(&scan.id))`.
+    pub fn push_with<E: Event>(&mut self, event: &E, options: EventOptions) {
+        let settings = Some(Box::new(options.settings));
+        self.drafts.push(Draft {
+            settings,
+            ..Draft::of(event)
+        });
     }
 
     /// The number of events in the batch.

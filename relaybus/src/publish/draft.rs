@@ -1,5 +1,6 @@
 //! Drafts: events that have been validated and serialized but do not have an id yet.
 
+use super::prepare::PublishSettings;
 use super::shape::{is_finite, shape_of};
 use crate::envelope::{RawPayload, check_storable, fault_of};
 use crate::error::{Error, Result};
@@ -15,6 +16,8 @@ pub(crate) struct Draft {
     pub(super) formerly: &'static [EventType],
     pub(super) rust_type: &'static str,
     pub(super) content: Result<Content>,
+    /// Its own settings, in a batch.
+    pub(super) settings: Option<Box<PublishSettings>>,
 }
 
 #[derive(Debug)]
@@ -33,6 +36,7 @@ impl Draft {
             formerly: E::FORMERLY,
             rust_type: std::any::type_name::<E>(),
             content: Content::of(event),
+            settings: None,
         }
     }
 

@@ -17,6 +17,6 @@ mod timer;
 pub(crate) use announcement::{announcement, announcement_id};
 pub use batch::EventBatch;
 pub(crate) use draft::Draft;
-pub use request::{Publish, PublishAll, PublishReceipt};
+pub use request::{EventOptions, Publish, PublishAll, PublishReceipt};
 pub(crate) use target::Target;
 pub(crate) use timer::{cancel_timer, check_timer_name, emptying};

@@ -72,7 +72,7 @@ impl PublishSettings {
     }
 }
 
-/// Turns drafts into a batch whose events have no handlers yet. Also returns whether they are delayed.
+/// Turns drafts into a batch whose events have no handlers yet. Also returns whether all of them are delayed.
 ///
 /// `span_headers` come from the tracer, and the caller's own headers override them.
 pub(super) fn prepare(
@@ -83,16 +83,9 @@ pub(super) fn prepare(
 ) -> Result<(AppendBatch, bool)> {
     let now = engine.now();
     let headers = joined_headers(std::mem::take(&mut settings.headers), span_headers)?;
-    let delay: Duration = settings
-        .at
-        .map(|at| at.since(now))
-        .or(settings.delay)
-        .unwrap_or_default();
-    let due_at = now.after(delay);
-    let is_delayed: bool = !delay.is_zero();
     let mut batch = AppendBatch::new(Vec::with_capacity(drafts.len()), now);
-    // The store must not shift a point in time.
-    batch.by_store_clock = settings.at.is_none() || !is_delayed;
+    let mut are_delayed: bool = true;
+    batch.by_store_clock = true;
     let (correlation, causation) = (settings.correlation_id.take(), settings.causation_id.take());
     let correlation = correlation.or_else(cause::correlation_id);
     let causation = causation.or_else(cause::event_id);
@@ -100,14 +93,25 @@ pub(super) fn prepare(
     for draft in drafts {
         let (event_type, formerly) = (draft.event_type, draft.formerly);
         let content: Content = draft.content?;
-        let fresh_id = settings.id.is_none() && engine.id_maker.is_none();
+        let own: PublishSettings = draft.settings.map(|own| *own).unwrap_or_default();
+        let (at, delay) = match (own.at, own.delay) {
+            (None, None) => (settings.at, settings.delay),
+            own => own,
+        };
+        let delay: Duration = at.map(|at| at.since(now)).or(delay).unwrap_or_default();
+        let (due_at, is_delayed) = (now.after(delay), !delay.is_zero());
+        are_delayed &= is_delayed;
+        // The store must not shift a point in time.
+        batch.by_store_clock &= at.is_none() || !is_delayed;
+        let id: Option<EventId> = own.id.or_else(|| settings.id.clone());
+        let fresh_id = id.is_none() && engine.id_maker.is_none();
         let other_names = if fresh_id {
             Vec::new()
         } else {
             [formerly, engine.handlers.other_names(&event_type)].concat()
         };
-        let id = settings.id.clone().unwrap_or_else(|| engine.next_id());
-        let occurred_at = settings.occurred_at.unwrap_or(now);
+        let id = id.unwrap_or_else(|| engine.next_id());
+        let occurred_at = own.occurred_at.or(settings.occurred_at).unwrap_or(now);
         let mut envelope = Envelope::new(
             id,
             event_type,
@@ -115,17 +119,29 @@ pub(super) fn prepare(
             content.payload,
             occurred_at,
         );
-        envelope.key = settings.key.clone().map_or(content.key, Ok)?;
+        envelope.key = own
+            .key
+            .or_else(|| settings.key.clone())
+            .map_or(content.key, Ok)?;
+        let headers: Headers = match own.headers.is_empty() {
+            true => headers.clone(),
+            false => {
+                let common = headers
+                    .iter()
+                    .map(|(name, value)| (name.to_owned(), value.to_owned()));
+                joined_headers(own.headers, common.collect())?
+            }
+        };
         envelope.headers = match content.scheduling {
             Some(scheduling) => scheduling.write_to(&headers)?,
-            None => headers.clone(),
+            None => headers,
         };
-        if let Some(correlation) = &correlation {
-            envelope.correlation_id = correlation.clone();
+        if let Some(correlation) = own.correlation_id.or_else(|| correlation.clone()) {
+            envelope.correlation_id = correlation;
         }
-        envelope.causation_id = causation.clone();
+        envelope.causation_id = own.causation_id.or_else(|| causation.clone());
         let mut event = NewEvent::new(envelope, Arc::default(), due_at);
-        event.extends_known = !crate::cause::is_rerun();
+        event.extends_known = !cause::is_rerun();
         if !fresh_id && !settings.is_global_id {
             event.allow_alias();
         }
@@ -134,11 +150,11 @@ pub(super) fn prepare(
         event.fresh_id = fresh_id;
         event.other_names = other_names;
         event.formerly = formerly;
-        let keeps_order: bool = settings.in_order || settings.timer.is_some();
+        let keeps_order: bool = own.in_order || settings.in_order || settings.timer.is_some();
         event.is_unordered = is_delayed && !keeps_order && event.envelope.key.is_some();
         batch.events.push(event);
     }
-    Ok((batch, is_delayed))
+    Ok((batch, are_delayed))
 }
 
 fn joined_headers(own: Vec<(String, String)>, span: Vec<(String, String)>) -> Result<Headers> {

@@ -259,10 +259,30 @@ impl<'a, S: EventStore> PublishAll<'a, S> {
     }
 }
 
-/// The settings and the `Future` implementation that one event and several have in common.
+/// The options of one event in an [`EventBatch`]. They override those of the call that publishes the batch, and their headers add to its headers.
+#[derive(Debug, Default)]
+#[must_use]
+pub struct EventOptions {
+    pub(super) settings: PublishSettings,
+}
+
+impl EventOptions {
+    /// Creates options that change nothing.
+    pub fn new() -> Self {
+        Self::default()
+    }
+
+    /// Sets the event's id, like [`Publish::id`]. An id that repeats within a batch is a duplicate too.
+    pub fn id(mut self, id: impl Into<String>) -> Self {
+        self.settings.id = self.settings.valid(EventId::new(id.into()));
+        self
+    }
+}
+
+/// The methods that a publish, a batch and an event of a batch have in common.
 macro_rules! publish_settings {
-    ($publish:ident, $receipts:ty) => {
-        impl<S: EventStore> $publish<'_, S> {
+    ($($implementor:tt)*) => {
+        impl $($implementor)* {
             /// Sets the ordering key, overriding the event's own key.
             pub fn key(mut self, key: impl Into<String>) -> Self {
                 self.settings.key = self.settings.valid(OrderingKey::new(key.into())).map(Some);
@@ -338,7 +358,14 @@ macro_rules! publish_settings {
                 self
             }
         }
+    };
+}
+publish_settings!(<S: EventStore> Publish<'_, S>);
+publish_settings!(<S: EventStore> PublishAll<'_, S>);
+publish_settings!(EventOptions);
 
+macro_rules! publish_future {
+    ($publish:ident, $receipts:ty) => {
         impl<S: EventStore> fmt::Debug for $publish<'_, S> {
             fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
                 f.debug_struct(stringify!($publish))
@@ -358,8 +385,8 @@ macro_rules! publish_settings {
         }
     };
 }
-publish_settings!(Publish, PublishReceipt);
-publish_settings!(PublishAll, Vec<PublishReceipt>);
+publish_future!(Publish, PublishReceipt);
+publish_future!(PublishAll, Vec<PublishReceipt>);
 
 async fn write<S: EventStore, H: HandleOf<S::Family> + ?Sized>(
     engine: &Arc<Engine>,
@@ -410,17 +437,24 @@ async fn write<S: EventStore, H: HandleOf<S::Family> + ?Sized>(
 async fn store<S: EventStore, H: HandleOf<S::Family> + ?Sized>(
     engine: &Arc<Engine>,
     mut target: Target<'_, S, H>,
-    drafts: Vec<Draft>,
+    mut drafts: Vec<Draft>,
     mut settings: PublishSettings,
     span_headers: Vec<(String, String)>,
 ) -> Result<Vec<PublishReceipt>> {
     let alone: bool = matches!(target, Target::Alone(_));
     let isolated: bool = target.isolated().is_some();
     settings.check()?;
+    for own in drafts
+        .iter_mut()
+        .filter_map(|draft| draft.settings.as_mut())
+    {
+        own.check()?;
+    }
     if let Some(name) = &settings.timer {
         timer::check(&engine.store, name)?;
     }
-    if settings.at.is_some() {
+    let mut own = drafts.iter().filter_map(|draft| draft.settings.as_ref());
+    if settings.at.is_some() || own.any(|one| one.at.is_some()) {
         // Whether the time has passed depends on the store's clock.
         Box::pin(engine.now_from(target.server_time(engine))).await?;
     }

@@ -16,10 +16,13 @@ mod changes;
 mod checks;
 mod customers;
 mod delays;
+mod event_options;
 mod failures;
 mod jobs;
 mod limits;
 mod memory_use;
+#[cfg(feature = "postgres")]
+mod moving;
 mod old_reports;
 mod poison;
 mod positions;
@@ -32,6 +35,7 @@ mod simulated;
 mod sources;
 mod stopped_bus;
 mod subscriptions;
+mod test_kit;
 mod timers;
 
 use customers::{
@@ -107,6 +111,11 @@ macro_rules! on {
             reruns::the_event_of_a_removed_rerun_stays_done
             reruns::a_batch_tells_its_reruns_from_its_first_deliveries
             reruns::a_repeated_id_adds_no_delivery_in_a_rerun
+            test_kit::a_test_fails_with_the_handler_the_event_and_the_error
+            test_kit::a_test_lists_the_timers_of_a_type_and_fires_one
+            event_options::a_batch_with_ids_keeps_its_order_and_skips_duplicates
+            event_options::an_events_options_override_those_of_its_batch
+            event_options::batches_with_the_same_ids_in_opposite_orders_do_not_deadlock
             again::a_route_sends_its_events_again
             again::the_death_of_a_repeated_delivery_is_announced_too
             again::a_rebuild_that_is_interrupted_and_killed_repeats_each_event_once

@@ -15,7 +15,10 @@
 //! waits for its share without a timeout, because its dispatcher can cancel it. A publish waits as long as it would
 //! for a connection.
 
+use std::pin::pin;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
+use std::time::Duration;
 
 use relaybus::store::TransactionOptions;
 use relaybus::{Error, Result};
@@ -25,6 +28,9 @@ use crate::postgres::background::timeout;
 use crate::postgres::connection::CONNECTION_WAIT;
 use crate::postgres::error::{STORING, store_error};
 
+/// A handler that waits this long for its share shows that the pool is too small.
+const LONG_WAIT: Duration = Duration::from_secs(1);
+
 /// The semaphores that keep part of the connection pool free for the application. They limit the connections of
 /// transactional handlers, and of publishes without a transaction that may wait for a lock.
 #[derive(Debug)]
@@ -33,6 +39,8 @@ pub(crate) struct PoolQuotas {
     publishes: Arc<Semaphore>,
     /// The maximum number of handlers that can hold a pool connection at the same time.
     pub(crate) max_handlers: usize,
+    /// The largest size of the pool that a warning has advised.
+    advised: AtomicUsize,
 }
 
 /// A permit to use one pool connection. Dropping it releases it.
@@ -48,6 +56,7 @@ impl PoolQuotas {
             handlers: Arc::new(Semaphore::new(handlers)),
             publishes: Arc::new(Semaphore::new(publishes)),
             max_handlers: handlers,
+            advised: AtomicUsize::new(0),
         }
     }
 
@@ -57,13 +66,36 @@ impl PoolQuotas {
         options: &TransactionOptions,
     ) -> Result<Option<PoolPermit>> {
         if options.completes {
-            let share = Arc::clone(&self.handlers).acquire_owned().await;
+            let mut acquired = pin!(Arc::clone(&self.handlers).acquire_owned());
+            let share = match timeout(LONG_WAIT, &mut acquired).await {
+                Some(share) => share,
+                None => {
+                    self.advise();
+                    acquired.await
+                }
+            };
             let closed = |_| Error::lifecycle("the store is closed");
             share.map(Some).map_err(closed)
         } else if options.is_for_timers && options.lock_timeout.is_none() {
             self.publish().await.map(Some)
         } else {
             Ok(None)
+        }
+    }
+
+    /// Names the size of a pool that would serve every handler that now runs or waits.
+    fn advise(&self) {
+        // Each of them holds one reference.
+        let handlers: usize = Arc::strong_count(&self.handlers) - 1;
+        let size: usize = (handlers..)
+            .find(|size| shares(*size).0 >= handlers)
+            .unwrap_or(handlers);
+        if self.advised.fetch_max(size, Relaxed) < size {
+            tracing::warn!(
+                handlers,
+                max_connections = size,
+                "a transactional handler has waited a second for a connection, because handlers have exhausted their share of the pool: raise the pool's `max_connections` to this value"
+            );
         }
     }
 

@@ -5,8 +5,8 @@
 //! (`schema.sql`), which is a single statement. A batch of several statements has a savepoint: see [`Unfinished`].
 //!
 //! Order: SQLite assigns each event's sequence number (`seq`) under the write lock, so the numbers follow commit order.
-//! The events of a batch are written in the given order. Events with newly generated ids are written in groups, and
-//! events whose id may already exist are written one at a time.
+//! The events of a batch are written in the given order. Events whose ids are newly generated, or were looked up in
+//! vain, are written in groups. Events whose id may already exist are written one at a time.
 //!
 //! An event that cannot be stored at all, such as an oversized one, is rejected before the first statement. If an
 //! event's id is already stored with another event type, its insert does nothing, and the batch's earlier events are
@@ -17,14 +17,16 @@ mod announced;
 mod shared_commits;
 pub(super) mod timers;
 
+use std::collections::HashSet;
 use std::sync::Arc;
 
 use futures_util::FutureExt;
 use relaybus::event::{EventId, EventType};
 use relaybus::store::{AppendBatch, AppendOutcome, Appended, ERASED_HEADERS, NewEvent, StoredCopy};
 use relaybus::{Error, Result, clock::Timestamp};
-use sqlx::FromRow;
+use smallvec::SmallVec;
 use sqlx::sqlite::SqliteConnection;
+use sqlx::{FromRow, Row};
 
 use self::shared_commits::SharedCommits;
 use super::connection::call::{Call, Outcome, first_row, run};
@@ -35,7 +37,7 @@ use super::error::extended_code;
 use super::sql::{CallPosition, Sql};
 use crate::lent::{is_store_transaction, record_dropped_call};
 use crate::rejections::{is_rejected_append, without_transaction};
-use crate::sqlite::encoding::args::{Binds, encode_id, json_list};
+use crate::sqlite::encoding::args::{Binds, encode_id, id_list, json_list};
 
 /// The maximum number of events in one statement.
 pub(super) const MAX_EVENTS_PER_CALL: usize = 128;
@@ -67,13 +69,22 @@ enum FollowUp<'a> {
 
 /// Splits a batch into pieces that take one round trip to SQLite each, and keeps the order of the events.
 fn chunks(events: &[NewEvent]) -> impl Iterator<Item = Chunk<'_>> {
+    chunks_where(events, |event| event.fresh_id)
+}
+
+fn chunks_where(
+    events: &[NewEvent],
+    is_new: impl Fn(&NewEvent) -> bool + Copy,
+) -> impl Iterator<Item = Chunk<'_>> {
     events
-        .chunk_by(|a, b| a.fresh_id && b.fresh_id)
-        .flat_map(|group| {
-            group.chunks(MAX_EVENTS_PER_CALL).map(|chunk| match chunk {
-                [event] if !event.fresh_id => Chunk::MaybeDuplicate(event),
-                fresh => Chunk::Fresh(fresh),
-            })
+        .chunk_by(move |a, b| is_new(a) && is_new(b))
+        .flat_map(move |group| {
+            group
+                .chunks(MAX_EVENTS_PER_CALL)
+                .map(move |chunk| match chunk {
+                    [event] if !is_new(event) => Chunk::MaybeDuplicate(event),
+                    fresh => Chunk::Fresh(fresh),
+                })
         })
 }
 
@@ -163,12 +174,15 @@ impl Publisher {
             has_returned: false,
         };
         let appended = async {
-            if chunks(&batch.events).nth(1).is_none() {
-                return self.append_chunks(call.connection, batch).await;
+            let unknown: HashSet<&EventId> = self.unknown_ids(call.connection, batch).await?;
+            let is_new = |event: &NewEvent| event.fresh_id || unknown.contains(&event.envelope.id);
+            let chunks: SmallVec<Chunk<'_>, 1> = chunks_where(&batch.events, is_new).collect();
+            if chunks.len() <= 1 {
+                return self.append_chunks(call.connection, batch, &chunks).await;
             }
             self.run_in(call.connection, bare(&sql.begin_batch)).await?;
             call.undo = Some(bare(&sql.undo_batch));
-            let appended = self.append_chunks(call.connection, batch).await;
+            let appended = self.append_chunks(call.connection, batch, &chunks).await;
             if appended.as_ref().is_err_and(is_rejected_append) {
                 self.run_in(call.connection, bare(&sql.undo_batch)).await?;
             } else if appended.is_err() {
@@ -192,19 +206,14 @@ impl Publisher {
         &self,
         connection: &mut SqliteConnection,
         batch: &AppendBatch,
+        chunks: &[Chunk<'_>],
     ) -> Result<Appended> {
         let mut appended = Appended::default();
         let mut taken: Vec<usize> = Vec::new();
-        for mut chunk in chunks(&batch.events) {
-            if let Chunk::MaybeDuplicate(event) = chunk
-                && is_large(event)
-                && !self.is_id_stored(connection, event).await?
-            {
-                chunk = Chunk::Fresh(std::slice::from_ref(event));
-            }
-            let call = call_of(&self.db.sql, &chunk, batch, CallPosition::Middle);
+        for chunk in chunks {
+            let call = call_of(&self.db.sql, chunk, batch, CallPosition::Middle);
             let outcomes = self.run_in(connection, call).await?;
-            match self.read_outcomes(&chunk, &outcomes, &mut appended)? {
+            match self.read_outcomes(chunk, &outcomes, &mut appended)? {
                 FollowUp::Nothing => {}
                 FollowUp::Alias => taken.push(appended.outcomes.len() - 1),
                 FollowUp::Handlers(event) => {
@@ -220,20 +229,32 @@ impl Publisher {
         }
     }
 
-    /// Takes the write lock, so that the result holds until the commit.
-    async fn is_id_stored(
+    /// The ids that the batch has only once, and under which or whose alias nothing is stored. It looks only if that saves work,
+    /// and then takes the write lock, so that the result holds until the commit.
+    async fn unknown_ids<'b>(
         &self,
         connection: &mut SqliteConnection,
-        event: &NewEvent,
-    ) -> Result<bool> {
-        let binds = Binds::default()
-            .with("id", encode_id(event.envelope.id.as_str()))
-            .with(
-                "alias",
-                event.alias.as_ref().map(|alias| encode_id(alias.as_str())),
-            );
-        let call = Call::new(&self.db.sql.fixed.is_id_stored, binds);
-        Ok(first_row(&self.run_in(connection, call).await?).is_some())
+        batch: &'b AppendBatch,
+    ) -> Result<HashSet<&'b EventId>> {
+        let chosen = || batch.events.iter().filter(|event| !event.fresh_id);
+        if chosen().nth(1).is_none() && !chosen().any(is_large) {
+            return Ok(HashSet::new());
+        }
+        let names = |event: &'b NewEvent| std::iter::once(&event.envelope.id).chain(&event.alias);
+        let ids: Vec<&EventId> = chosen().flat_map(names).collect();
+        let binds = Binds::default().with("ids", id_list(ids.iter().copied()));
+        let outcomes = self
+            .run_in(connection, Call::new(&self.db.sql.fixed.stored_ids, binds))
+            .await?;
+        let mut seen: HashSet<&EventId> = HashSet::with_capacity(ids.len());
+        let mut taken: HashSet<&EventId> =
+            ids.iter().copied().filter(|id| !seen.insert(id)).collect();
+        for row in outcomes.iter().flat_map(|outcome| &outcome.rows) {
+            let index: u32 = self.db.connections.column(row.try_get(0))?;
+            taken.extend(ids.get(index as usize));
+        }
+        let unknown = chosen().filter(|event| !names(event).any(|id| taken.contains(id)));
+        Ok(unknown.map(|event| &event.envelope.id).collect())
     }
 
     /// Writes a batch in its own transaction on the store's write connection. [`needs_savepoint`] must be false, so the

@@ -55,10 +55,10 @@ WHERE NOT EXISTS (SELECT 1 FROM {events} WHERE id IN (:rows.id, :alias) AND (:al
   OR type <> :rows.type AND type NOT IN (SELECT value FROM json_each(:other_names))));
 {/rows}{#commit}COMMIT;{/commit}
 
--- name: is_id_stored
--- The `DELETE` only takes the write lock.
+-- name: stored_ids
+-- Returns the positions of the stored ones among `ids`, a JSON list of hexadecimal ids. The `DELETE` only takes the write lock.
 DELETE FROM {sessions} WHERE id = -1;
-SELECT 1 FROM {events} WHERE id IN (:id, :alias);
+SELECT j.key FROM json_each(:ids) j WHERE EXISTS (SELECT 1 FROM {events} WHERE id = unhex(j.value));
 
 -- name: begin_batch
 SAVEPOINT relaybus_append;

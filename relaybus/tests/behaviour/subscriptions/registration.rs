@@ -349,7 +349,8 @@ async fn a_drain_does_not_wait_for_a_transaction_that_the_caller_has_open() {
     bus.publish(transaction.store_transaction(), placed("o", 1))
         .await
         .unwrap();
-    assert_eq!(bus.drain().await.unwrap(), 0);
+    let error: String = bus.drain().await.unwrap_err().to_string();
+    assert!(error.contains("end that transaction"), "{error}");
     transaction.commit().await.unwrap();
     assert_eq!(bus.drain().await.unwrap(), 1);
     assert_eq!(service.subscribed().await, [format!("worker {PLACED}")]);

@@ -85,13 +85,22 @@ pub(crate) async fn two_publishers_share_a_key_during_a_start(database: &TestDat
     audit.assert((1..=last).map(|number| number * KEYS));
 }
 
+/// A publisher whose transactions have no timeout.
+async fn patient(database: &TestDatabase) -> Bus {
+    builder(database, None)
+        .await
+        .transaction_timeout("0s")
+        .build()
+        .unwrap()
+}
+
 /// The late event of the new type is followed by one of the old type, while another transaction delays the catch-up.
 pub(crate) async fn a_handler_that_gains_a_type_waits_for_a_long_transaction(
     database: &TestDatabase,
 ) {
     let (api, ledger) = (api(database).await, Handled::default());
     run(database, [ledger.handler("ledger")]).await;
-    let long = begin(&api, batch([1])).await;
+    let long = begin(&patient(database).await, batch([1])).await;
     let late = begin(&api, EventBatch::new().with(closed(0))).await;
     let worker: Bus = started(database, [ledger.of_both_types("ledger")]).await;
     late.commit().await.unwrap();
@@ -114,7 +123,7 @@ pub(crate) async fn a_handler_that_gains_a_type_waits_for_a_long_transaction(
 pub(crate) async fn a_drain_fails_if_a_transaction_holds_its_new_handler(database: &TestDatabase) {
     let (ledger, audit) = (Handled::default(), Handled::default());
     run(database, [ledger.handler("ledger")]).await;
-    let open = begin(&api(database).await, batch([9])).await;
+    let open = begin(&patient(database).await, batch([9])).await;
     let job: Bus = built(
         database,
         None,
