@@ -33,6 +33,8 @@ page!(Handlers, include_str!("../../docs/handlers.md"));
 page!(Batches, include_str!("../../docs/batches.md"));
 page!(Subscriptions, include_str!("../../docs/subscriptions.md"));
 page!(Changing, include_str!("../../docs/changing.md"));
+#[cfg(feature = "postgres")]
+page!(Moving, include_str!("../../docs/moving.md"));
 page!(Jobs, include_str!("../../docs/jobs.md"));
 page!(Scheduling, include_str!("../../docs/scheduling.md"));
 page!(Customers, include_str!("../../docs/customers.md"));

@@ -161,7 +161,7 @@ fn transient_reason(error: &sqlx::Error) -> Option<&'static str> {
             "because another transaction wrote after this one had started reading: open the transaction with `BEGIN IMMEDIATE`, or retry it"
         }
         (Some(BUSY | LOCKED), _) => {
-            "because another transaction held the write lock for too long: keep transactions short, do not nest them, and try again"
+            "because another transaction held the write lock for too long: keep transactions short, do not nest them, open your own with `BEGIN IMMEDIATE`, and try again"
         }
         (Some(FULL), _) => {
             "because the disk is full and the transaction was rolled back: free some space"
@@ -186,7 +186,7 @@ fn permanent_message(path: &Path, failed: &str, error: &sqlx::Error) -> String {
             "{failed}, because the file is read-only for this process: grant write permission for the file and its directory"
         ),
         Some(CANTOPEN) => format!(
-            "could not open `{file}`: check that its directory exists, and that this process can read and write both the file and the directory"
+            "could not open `{file}`: check that its directory exists, and that this process can read and write both the file and the directory; if the file is new, call `setup` or `start` first"
         ),
         Some(NOTADB) => {
             format!("`{file}` is not a SQLite file: use a different path, or move this file away")

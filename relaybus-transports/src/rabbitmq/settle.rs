@@ -85,7 +85,15 @@ impl Settler {
         );
         let mut backoff = self.options.store_backoff;
         loop {
-            let error = match self.witnesses.store(&batch, &self.inbox).await {
+            let stored = match self.witnesses.may_share_check() {
+                true => self
+                    .witnesses
+                    .store_unchecked(&batch, &self.inbox)
+                    .await
+                    .map(Some),
+                false => self.witnesses.store(&batch, &self.inbox).await,
+            };
+            let error = match stored {
                 Ok(Some(invalid)) => return Ok(invalid),
                 Ok(None) => match self.report_loss().await {
                     Ok(()) => continue,

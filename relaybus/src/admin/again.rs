@@ -53,7 +53,10 @@ fn warn_of_repeats(plan: &mut Plan, handler: &HandlerId) {
         "a delivery that a release before 0.13.0 discarded counts as handled, so it runs";
     plan.notes.push(unrecorded.into());
     plan.warnings.extend([
-        format!("{handler} repeats its writes, and publishes its events again, unless it checks `is_rerun()`"),
+        match handler.is_route() {
+            true => format!("{handler} sends its events again"),
+            false => format!("{handler} repeats its writes, and publishes its events again, unless it checks `is_rerun()`"),
+        },
         "The idempotency key stays the same, so a receiver that has seen it may drop the repeated call or message".to_owned(),
     ]);
 }

@@ -78,7 +78,7 @@ impl Admin {
         plan.count = None;
         let now = plan.at;
         let history: String = self.history(now).await?;
-        tracing::info!(handler = %crate::escaped::Escaped(&handler), "a backfill begins: {history}");
+        tracing::info!(handler = %crate::escaped::Escaped(&handler), history = %crate::escaped::Escaped(&history), "a backfill begins");
         let mut progress = Progress::new(
             plan,
             worker,

@@ -70,7 +70,8 @@ async fn insert(pool: &PgPool, parcel: &str, place: &str, delay: Option<&str>) {
 
 #[test]
 fn the_page_has_the_tested_program() {
-    assert!(PAGE.contains(include_str!("program.rs")));
+    let (_, program) = include_str!("program.rs").split_once("\n\n").unwrap();
+    assert!(PAGE.contains(program));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -1,3 +1,5 @@
+//! The program of `docs/moving.md`.
+
 use relaybus::clock::Timestamp;
 use relaybus::publish::EventOptions;
 use relaybus::{BoxError, Envelope, Event, EventBatch, RelayBus, State, consumer, handlers};
@@ -37,14 +39,15 @@ pub(crate) async fn start(pool: &PgPool) -> Result<RelayBus<PostgresStore>, BoxE
     Ok(bus)
 }
 
-/// Moves up to 500 scheduled rows, and returns their number.
+/// Moves up to 500 scheduled rows of one type, and returns their number.
 pub(crate) async fn move_scheduled(
     bus: &RelayBus<PostgresStore>,
     pool: &PgPool,
 ) -> Result<usize, BoxError> {
     let take = "WITH taken AS (
             UPDATE outbox SET sent_at = now() WHERE id IN (
-                SELECT id FROM outbox WHERE sent_at IS NULL AND run_at IS NOT NULL ORDER BY id LIMIT 500 FOR UPDATE)
+                SELECT id FROM outbox WHERE type = 'parcel.scanned.v1' AND sent_at IS NULL AND run_at IS NOT NULL
+                ORDER BY id LIMIT 500 FOR UPDATE)
             RETURNING id, payload, run_at)
         SELECT id, payload::text, (extract(epoch FROM run_at) * 1e6)::bigint FROM taken ORDER BY id";
     let mut tx = pool.begin().await?;
