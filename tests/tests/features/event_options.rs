@@ -75,7 +75,11 @@ pub(crate) async fn a_batch_with_ids_keeps_its_order_and_skips_duplicates(databa
         .build()
         .unwrap();
     for is_known in [false, true] {
-        let receipts = other.publish_all_detached(with_ids([10, 20, 80])).await;
+        let mut batch = EventBatch::new();
+        for id in ["10", "20", "80"] {
+            batch.push_with(&opened(1), EventOptions::new().id(id));
+        }
+        let receipts = other.publish_all_detached(batch).await;
         assert_eq!(known(receipts.unwrap()), [is_known; 3]);
     }
 }
