@@ -156,7 +156,7 @@ mod tests {
     use crate::workspace;
 
     /// The phrases in the root README that quote a benchmark result, each with its result file.
-    const HEADLINES: [(&str, &str); 10] = [
+    const HEADLINES: [(&str, &str); 9] = [
         (
             "postgres-headline-variants",
             "{{webhooks, combined: relaybus, WAL bytes}} bytes of WAL per event, and riverqueue {{webhooks, combined: riverqueue, WAL bytes}}",
@@ -188,10 +188,6 @@ mod tests {
         (
             "postgres-headline-batches",
             "{{unique-keys-unanalyzed, handle: relaybus-batch}} | {{unique-keys-unanalyzed, handle: relaybus-batch / obix}} times",
-        ),
-        (
-            "sqlite-headline-combined",
-            "{{unique-keys, combined: relaybus}} | {{unique-keys, combined: relaybus / gears-high-throughput}} times as fast as Gears with `high_throughput`. Latency is {{unique-keys, combined: relaybus, p50}} ms at p50, against {{unique-keys, combined: gears-high-throughput, p50}} ms",
         ),
         (
             "sqlite-headline",

@@ -155,7 +155,7 @@ impl Admin {
         }
     }
 
-    /// Records the cause of the error that has left an erasure unfinished, because nobody may be waiting for that error.
+    /// Records the cause of the error that has left an erasure unfinished, because its caller may no longer be waiting.
     async fn note_stall(&self, key: &OrderingKey, plan: &str, error: String) -> Result {
         let cause: &str = error.rsplit_once(": ").map_or(&error, |(cause, _)| cause);
         for (record, mut progress) in self.unfinished_erasures(key).await? {
