@@ -23,7 +23,11 @@ async fn bus(database: &TestDatabase) -> (RelayBus, Handled) {
         kept.lock().unwrap().push(event);
         async {}
     });
-    let bus: RelayBus = RelayBus::builder(store).handler(handler).build().unwrap();
+    let bus: RelayBus = RelayBus::builder(store)
+        .source("scans")
+        .handler(handler)
+        .build()
+        .unwrap();
     drain(&bus).await;
     (bus, handled)
 }
@@ -140,7 +144,10 @@ pub(crate) async fn batches_with_the_same_ids_in_opposite_orders_do_not_deadlock
     let (bus, handled) = bus(database).await;
     let buses: [RelayBus; 2] = [
         bus.clone(),
-        RelayBus::builder(database.open().await).build().unwrap(),
+        RelayBus::builder(database.open().await)
+            .source("scans")
+            .build()
+            .unwrap(),
     ];
     for first in (0..500).step_by(50) {
         let orders: [Vec<u32>; 2] = [
