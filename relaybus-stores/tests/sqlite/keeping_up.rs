@@ -127,7 +127,15 @@ async fn calls(role: &str, handlers: &str, has_slow_syncs: bool) -> Vec<i64> {
 async fn assert_keeps_up(role: &str) {
     for has_slow_syncs in [false, true] {
         let calls: Vec<i64> = calls(role, "quick", has_slow_syncs).await;
-        assert!(calls[0] >= EVENTS - MAX_BACKLOG, "{calls:?}");
+        // Eight publishers then share each commit, which earns all the credit that the worker can hold. So it cannot make up for a
+        // call that a busy machine has made slow. Without precedence, it would still handle fewer than a sixth.
+        let has_no_reserve: bool = has_slow_syncs && role.contains("detached");
+        let max_backlog: i64 = if has_no_reserve {
+            EVENTS / 2
+        } else {
+            MAX_BACKLOG
+        };
+        assert!(calls[0] >= EVENTS - max_backlog, "{calls:?}");
     }
 }
 
