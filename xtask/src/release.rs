@@ -234,7 +234,7 @@ const PARTS: &[Part] = &[
     },
     Part {
         name: "sizes",
-        checks: "Large backlogs, every MongoDB fault, longer random runs, and SQLite's contract with its halves swapped",
+        checks: "Large backlogs, every MongoDB fault, longer random runs, and SQLite's tests with `Grouped` and with swapped halves",
         tests: &[
             ("mongodb", "fail_points::"),
             ("mongodb", "admin_query_costs::"),
@@ -285,7 +285,7 @@ const BESIDE_MIGRATIONS: [&str; 3] = [
 const FLEET_TARGETS: [&str; 4] = ["postgres", "postgres_failures", "mongodb", "sqlite"];
 
 /// Tests to rerun at a larger size: the test target, a name filter, and an environment variable with its value.
-const FULL_SIZES: [(&str, &str, &str, &str); 14] = [
+const FULL_SIZES: [(&str, &str, &str, &str); 15] = [
     ("mongodb", "fail_points::", "RELAYBUS_EVERY_FAULT", "1"),
     ("mongodb", "admin_query_costs::", "RELAYBUS_CROWD", "200000"),
     (
@@ -306,6 +306,7 @@ const FULL_SIZES: [(&str, &str, &str, &str); 14] = [
     ("sqlite", "admin_query_costs::", "RELAYBUS_CROWD", "1000000"),
     ("sqlite", "steps::", "RELAYBUS_CROWD", "100000"),
     ("sqlite", "contract::", halves::SWAP, "1"),
+    ("sqlite", "", "RELAYBUS_TEST_GROUPED", "1"),
     ("crash", "killed_processes_", "RELAYBUS_CRASH_SECONDS", "30"),
     ("exchange", "_in_order", "RELAYBUS_EXCHANGE_EVENTS", "1500"),
     ("simulation", "guarantees", "RELAYBUS_SIM_SEEDS", "600"),

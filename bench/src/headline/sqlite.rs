@@ -1,5 +1,5 @@
-//! The group `sqlite-headline`: relaybus, Gears and a hand-written outbox, all in WAL mode with
-//! `synchronous = FULL`.
+//! The group `sqlite-headline`: relaybus, Gears and a hand-written outbox, all in WAL mode. Every
+//! acknowledged commit survives a power failure.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 use relaybus::store::EventStore as _;
 use relaybus::{BoxError, RelayBus, consumer, handlers};
 use relaybus_stores::SqliteStore;
+use relaybus_stores::sqlite::Durability;
 use sqlx::sqlite::{SqliteConnectOptions, SqliteJournalMode, SqlitePoolOptions, SqliteSynchronous};
 use sqlx::{ConnectOptions as _, Connection as _, Executor as _, SqliteConnection, SqlitePool};
 use tempfile::TempDir;
@@ -35,11 +36,11 @@ const PUBLISH: &[(super::Scenario, usize)] = &[
     (Detached, 5_000),
     (DetachedSlowSyncs, 1_000),
 ];
-const COMBINED: &[(super::Scenario, usize)] = &[(Unique, 4_000), (SlowSyncs, 500)];
+const COMBINED: &[(super::Scenario, usize)] = &[(Unique, 4_000), (SlowSyncs, 800)];
 
 #[derive(Clone, Copy, Debug)]
 enum Kind {
-    Relaybus(HandlerForm),
+    Relaybus(HandlerForm, Durability),
     /// With the number of events per transaction of its relay.
     HandWritten(usize),
     Peer(Peer),
@@ -57,18 +58,34 @@ const CONTENDERS: &[&Contender<Kind>] = &[
     },
     &Contender {
         name: "relaybus",
-        kind: Kind::Relaybus(HandlerForm::Single),
+        kind: Kind::Relaybus(HandlerForm::Single, Durability::Full),
         publish: PUBLISH,
         handle: &[(Unique, 5_000), (HotKey, 5_000)],
         combined: COMBINED,
         ordinary: &[(PerSecond(20), 120)],
     },
     &Contender {
+        name: "relaybus-grouped",
+        kind: Kind::Relaybus(HandlerForm::Single, Durability::Grouped),
+        publish: &[],
+        handle: &[],
+        combined: COMBINED,
+        ordinary: &[],
+    },
+    &Contender {
+        name: "relaybus-grouped-shared",
+        kind: Kind::Relaybus(HandlerForm::Shared, Durability::Grouped),
+        publish: &[],
+        handle: &[],
+        combined: COMBINED,
+        ordinary: &[],
+    },
+    &Contender {
         name: "gears-high-throughput",
         kind: Kind::Peer(GEARS_HIGH_THROUGHPUT),
         publish: &[],
         handle: &[],
-        combined: &[(Unique, 4_000)],
+        combined: COMBINED,
         ordinary: &[],
     },
     &Contender {
@@ -76,7 +93,7 @@ const CONTENDERS: &[&Contender<Kind>] = &[
         kind: Kind::Peer(GEARS_LOW_LATENCY),
         publish: &[],
         handle: &[],
-        combined: &[(Unique, 4_000)],
+        combined: COMBINED,
         ordinary: &[],
     },
     &Contender {
@@ -89,15 +106,15 @@ const CONTENDERS: &[&Contender<Kind>] = &[
     },
     &Contender {
         name: "relaybus-shared",
-        kind: Kind::Relaybus(HandlerForm::Shared),
+        kind: Kind::Relaybus(HandlerForm::Shared, Durability::Full),
         publish: &[],
         handle: &[(Unique, 15_000), (HotKey, 15_000)],
-        combined: &[(Unique, 4_000)],
+        combined: COMBINED,
         ordinary: &[],
     },
     &Contender {
         name: "relaybus-batch",
-        kind: Kind::Relaybus(HandlerForm::Batch),
+        kind: Kind::Relaybus(HandlerForm::Batch, Durability::Full),
         publish: &[],
         handle: &[(Unique, 20_000), (HotKey, 30_000)],
         combined: &[],
@@ -123,10 +140,10 @@ async fn measure(kind: Kind, cell: Cell) -> Result<Measurement, BoxError> {
     let mut reader: SqliteConnection = options(&path).connect().await?;
     reader.execute(TABLES).await?;
     let measured: Measurement = match kind {
-        Kind::Relaybus(form) => {
+        Kind::Relaybus(form, durability) => {
             // Beside this connection, the worker would take breaks for it.
             reader.close().await?;
-            let measured = relaybus(&path, form, cell).await?;
+            let measured = relaybus(&path, form, durability, cell).await?;
             reader = options(&path).connect().await?;
             measured
         }
@@ -153,8 +170,16 @@ fn options(path: &Path) -> SqliteConnectOptions {
         .disable_statement_logging()
 }
 
-async fn relaybus(path: &Path, form: HandlerForm, cell: Cell) -> Result<Measurement, BoxError> {
-    let store: SqliteStore = SqliteStore::open(path).await?;
+async fn relaybus(
+    path: &Path,
+    form: HandlerForm,
+    durability: Durability,
+    cell: Cell,
+) -> Result<Measurement, BoxError> {
+    let store: SqliteStore = SqliteStore::builder(path)
+        .durability(durability)
+        .build()
+        .await?;
     store.setup().await?;
     let builder = RelayBus::builder(store.clone()).observer(bus::claim_counter());
     let bus: RelayBus<SqliteStore> = match form {

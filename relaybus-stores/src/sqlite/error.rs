@@ -9,6 +9,8 @@ use std::path::Path;
 use relaybus::Error;
 use relaybus::store::{Database, StoreFault};
 
+use super::connection::log_sync::SyncFailed;
+
 const PLAIN: u32 = 1;
 const BUSY: u32 = 5;
 const LOCKED: u32 = 6;
@@ -144,6 +146,12 @@ pub(super) fn store_error(path: &Path, what: &str, error: sqlx::Error) -> Error 
                 ),
             }
         }
+        sqlx::Error::Configuration(inner) if inner.is::<SyncFailed>() => Error::store(
+            format!(
+                "{failed}, because a sync of its write-ahead log has failed, so the latest commits may not be on the disk: stop all processes that use the file, check the disk, and restart the machine before you start them again"
+            ),
+            Some(inner),
+        ),
         sqlx::Error::PoolClosed => Error::lifecycle(format!(
             "{failed}, because the store is closed (stopping a bus closes its store): open a new store and build a new bus"
         )),

@@ -7,7 +7,6 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use relaybus::store::EventStore;
 use relaybus_servers::halves;
 use relaybus_stores::SqliteStore;
-use relaybus_stores::sqlite::Durability;
 use relaybus_testing::StoreFactory;
 use tempfile::TempDir;
 
@@ -32,7 +31,7 @@ impl SqliteFactory {
 
     async fn open(&self, path: &Path) -> SqliteStore {
         SqliteStore::builder(path)
-            .durability(Durability::Normal)
+            .durability(crate::kit::durability())
             .completion_history(self.history)
             .scheduling(self.scheduling)
             .timers(true)

@@ -8,7 +8,6 @@ use relaybus::event::OrderingKey;
 use relaybus::{Envelope, Error, Event, Handler, RelayBus};
 use relaybus_servers::wait::until;
 use relaybus_stores::SqliteStore;
-use relaybus_stores::sqlite::Durability;
 
 #[derive(Event, serde::Serialize, serde::Deserialize)]
 #[event("order.placed.v1", key = buyer)]
@@ -18,7 +17,7 @@ struct Order {
 }
 
 async fn builder(path: &Path) -> relaybus::bus::RelayBusBuilder<SqliteStore> {
-    let store = SqliteStore::builder(path).durability(Durability::Normal);
+    let store = SqliteStore::builder(path).durability(crate::kit::durability());
     let store = store.timers(true).completion_history(true).build().await;
     let handler = Handler::new("h", |order: Envelope<Order>, _| async move {
         match order.payload.text.starts_with("dead") {

@@ -555,7 +555,11 @@ async fn a_replaced_file_is_noticed_at_the_next_sweep_and_left_alone() {
 async fn every_writing_connection_uses_the_configured_durability() {
     use relaybus::store::TransactionOptions;
     use relaybus_stores::sqlite::Durability;
-    for (durability, level) in [(Durability::Normal, 1_i64), (Durability::Full, 2)] {
+    for (durability, level) in [
+        (Durability::Normal, 1_i64),
+        (Durability::Grouped, 1),
+        (Durability::Full, 2),
+    ] {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("bus.db");
         let store = SqliteStore::builder(&path)

@@ -95,11 +95,16 @@ impl Fixture {
     }
 }
 
-/// Opens a store whose commits do not wait for the disk, which keeps the tests fast.
+/// The durability of the tests' stores. Their commits do not wait for the disk, except in the release gate's run with `Grouped`.
+pub(crate) fn durability() -> Durability {
+    relaybus_servers::variable("RELAYBUS_TEST_GROUPED")
+        .map_or(Durability::Normal, |_| Durability::Grouped)
+}
+
 pub(crate) async fn open(path: &Path) -> SqliteStore {
     raise_open_file_limit();
     SqliteStore::builder(path)
-        .durability(Durability::Normal)
+        .durability(durability())
         .build()
         .await
         .unwrap()

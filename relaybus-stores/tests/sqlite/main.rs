@@ -9,6 +9,8 @@
     reason = "tests of real processes, files and tasks; their names say what they check"
 )]
 
+#[cfg(all(target_os = "linux", target_env = "gnu"))]
+mod acknowledgements;
 mod admin_query_costs;
 mod atomicity;
 mod budgets;

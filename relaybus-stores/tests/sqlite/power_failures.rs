@@ -138,7 +138,11 @@ fn after_power_failure(folder: &TempDir, role: &str) -> (PathBuf, u64) {
 }
 
 /// Compiles the C `source` in `folder`, and lets it replace the C library's syncs in these processes.
-pub(crate) fn preload<const N: usize>(folder: &Path, source: &str, processes: [&mut Command; N]) {
+pub(crate) fn preload<'a>(
+    folder: &Path,
+    source: &str,
+    processes: impl IntoIterator<Item = &'a mut Command>,
+) {
     std::fs::write(folder.join("syncs.c"), source).unwrap();
     let mut compiler = Command::new("cc");
     compiler.args(["-std=c23", "-shared", "-fPIC", "-o", "syncs.so", "syncs.c"]);

@@ -10,7 +10,6 @@ use futures_util::future::join_all;
 use relaybus::store::timers::TimerFound;
 use relaybus::store::{EventStore, StoreTransaction};
 use relaybus_stores::SqliteStore;
-use relaybus_stores::sqlite::Durability;
 use relaybus_testing::store_suite::kit::{at, begin};
 use sqlx::sqlite::{SqliteConnectOptions, SqliteConnection};
 use sqlx::{AssertSqlSafe, ConnectOptions, Connection, Executor};
@@ -22,7 +21,7 @@ use crate::timer_rules::{self, TrialEnded, all, bus, firing, set};
 
 async fn open(path: &Path) -> SqliteStore {
     SqliteStore::builder(path)
-        .durability(Durability::Normal)
+        .durability(crate::kit::durability())
         .timers(true)
         .build()
         .await

@@ -194,7 +194,13 @@ impl Publisher {
         };
         let appended = appended.await;
         call.has_returned = true;
-        appended
+        let appended: Appended = appended?;
+        let is_known = |one: &AppendOutcome| matches!(one, AppendOutcome::Known { .. });
+        if appended.outcomes.iter().any(is_known) && !is_store_transaction(call.connection) {
+            // The application's commit syncs the earlier copy only if its transaction has written.
+            self.db.connections.await_sync(STORING).await?;
+        }
+        Ok(appended)
     }
 
     async fn run_in(&self, connection: &mut SqliteConnection, call: Call) -> Result<Vec<Outcome>> {

@@ -82,6 +82,14 @@ impl Connections {
         Ok(results.into_iter().next().unwrap_or_default())
     }
 
+    /// Waits until the commits that the caller has read are durable: see `log_sync`.
+    pub(crate) async fn await_sync(&self, what: &str) -> Result<()> {
+        self.log
+            .wait()
+            .await
+            .map_err(|error| self.error(what, error))
+    }
+
     /// Takes the write lock and releases it at once, so that every earlier write has ended.
     pub(crate) async fn await_writes(&self, what: &str) -> Result<()> {
         let lock = Call::new(&self.sql.fixed.write_lock, Binds::default());

@@ -26,6 +26,7 @@ impl Operator {
         let outcomes = connections
             .read_on(&self.admin_pool, statement, binds)
             .await?;
+        connections.await_sync("read").await?;
         connections.column(rows(&outcomes).iter().map(read).collect())
     }
 }

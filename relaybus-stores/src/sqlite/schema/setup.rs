@@ -129,6 +129,7 @@ impl Schema {
         let created = self.create(&mut connection).await;
         let _ = connection.close().await;
         created.map_err(|error| self.connections.error("create the tables", error))?;
+        self.connections.await_sync("create the tables").await?;
         self.connections.remember_file();
         self.verify().await?;
         self.backfill().await

@@ -16,6 +16,8 @@
 //! - The undone attempt is not counted, but its writes are gone too. Any other handler has effects that remain, so its
 //!   claim waits for the disk. Otherwise `redelivered` would be false on its second run.
 //!
+//! Beside `Durability::Grouped`, the claimed event itself may not be durable yet, so every claim waits: see `log_sync`.
+//!
 //! Races, and how each is handled:
 //! - *The result is lost*, because the future is dropped. Rows are then claimed, but no handler runs them. The session
 //!   therefore sets the flag `in_flight_uncertain` before each claim. If its next cycle finds the flag still set, it
@@ -240,6 +242,9 @@ impl Sessions {
         if !claim.unreadable.is_empty() {
             self.dead_letter_unreadable(session, &claim.unreadable, request.now)
                 .await?;
+        }
+        if may_be_undone && !claim.heads.is_empty() {
+            self.db.connections.await_sync("claim deliveries").await?;
         }
         if let Some(plan) = plan {
             let found = claim.heads.len() + claim.unreadable.len();

@@ -46,6 +46,7 @@ impl Sessions {
             let binds = handler().with("seq", lease.position);
             outcomes = self.db.connections.read(&sql.locate_moved, binds).await?;
         }
+        self.db.connections.await_sync("read a delivery").await?;
         let place = first_row(&outcomes)
             .map(|row| Ok((row.try_get_unchecked(0)?, row.try_get_unchecked(1)?)));
         place
