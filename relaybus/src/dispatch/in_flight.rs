@@ -464,10 +464,15 @@ impl InFlight {
         }
     }
 
+    /// Whether a handler may have due deliveries that its last claim did not take.
+    pub(super) fn may_have_more(&self, handler: usize) -> bool {
+        !self.handlers[handler].ran_dry
+    }
+
     /// Whether the end of this run may make another delivery claimable.
     pub(super) fn makes_room(&self, ended: &ActiveRun) -> bool {
         let keyed = matches!(ended.subject, Subject::Key(..));
-        let may_have_more = keyed || !self.handlers[ended.handler].ran_dry;
+        let may_have_more = keyed || self.may_have_more(ended.handler);
         self.crowded || may_have_more && !self.needs_no_claim_after(&ended.spec.id)
     }
 

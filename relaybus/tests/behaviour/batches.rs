@@ -314,3 +314,49 @@ async fn a_batch_that_is_postponed_throughout_an_outage_is_split_ever_more_rarel
     }
     assert!((120..500).contains(&calls.count()), "{}", calls.count());
 }
+
+/// The number of a call's events is its size. The first event's number is its duration in milliseconds.
+#[consumer(Placed, id = "fills", transactional, batch = 50)]
+async fn fills(events: &[Placed], _tx: &mut MemoryTransaction, calls: State<Seen<usize>>) {
+    calls.push(events.len());
+    pass(ms(events[0].number.into())).await;
+}
+
+/// A bus with the handler `fills`, which is in a call of `millis` with one event.
+async fn in_a_call(millis: u32) -> (RelayBus<MemoryStore>, Seen<usize>) {
+    let calls: Seen<usize> = Seen::default();
+    let builder = memory().handlers(handlers![fills]).provide(calls.clone());
+    let bus: RelayBus<MemoryStore> = builder.build().unwrap();
+    bus.start().await.unwrap();
+    pass(ms(100)).await;
+    bus.publish_detached(placed("first", millis)).await.unwrap();
+    pass(ms(1)).await;
+    assert_eq!(calls.all(), [1], "an idle handler does not wait");
+    (bus, calls)
+}
+
+#[tokio::test(start_paused = true)]
+async fn events_gather_until_the_running_transaction_ends_or_for_25_ms() {
+    for (call, wait) in [(12, 12), (60_000, 25)] {
+        let (bus, calls) = in_a_call(call).await;
+        for key in 0..5 {
+            bus.publish_detached(placed(&key.to_string(), 0))
+                .await
+                .unwrap();
+            pass(ms(2)).await;
+        }
+        pass(ms(wait - 12)).await;
+        assert_eq!(calls.all(), [1], "beside a call of {call} ms");
+        pass(ms(2)).await;
+        assert_eq!(calls.all(), [1, 5], "beside a call of {call} ms");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_backlog_opens_further_transactions_without_waiting_for_each() {
+    let (bus, calls) = in_a_call(60_000).await;
+    let backlog: EventBatch = (0..400).map(|n| placed(&n.to_string(), 60_000)).collect();
+    bus.publish_all_detached(backlog).await.unwrap();
+    pass(ms(26)).await;
+    assert_eq!(calls.all(), [[1].as_slice(), &[50; 8]].concat());
+}
