@@ -75,3 +75,87 @@ page!(
     ended_transactions,
     include_str!("../docs/ended-transactions.md")
 );
+page!(
+    upgrade_0_2,
+    include_str!("../docs/upgrading/upgrade-0-2.md")
+);
+page!(
+    upgrade_0_3,
+    include_str!("../docs/upgrading/upgrade-0-3.md")
+);
+page!(
+    upgrade_0_4,
+    include_str!("../docs/upgrading/upgrade-0-4.md")
+);
+page!(
+    upgrade_0_5,
+    include_str!("../docs/upgrading/upgrade-0-5.md")
+);
+page!(
+    upgrade_0_6,
+    include_str!("../docs/upgrading/upgrade-0-6.md")
+);
+page!(
+    upgrade_0_7,
+    include_str!("../docs/upgrading/upgrade-0-7.md")
+);
+page!(
+    upgrade_0_8,
+    include_str!("../docs/upgrading/upgrade-0-8.md")
+);
+page!(
+    upgrade_0_9,
+    include_str!("../docs/upgrading/upgrade-0-9.md")
+);
+page!(
+    upgrade_0_10,
+    include_str!("../docs/upgrading/upgrade-0-10.md")
+);
+page!(
+    upgrade_0_11,
+    include_str!("../docs/upgrading/upgrade-0-11.md")
+);
+page!(
+    upgrade_0_12,
+    include_str!("../docs/upgrading/upgrade-0-12.md")
+);
+page!(
+    upgrade_0_13,
+    include_str!("../docs/upgrading/upgrade-0-13.md")
+);
+page!(
+    upgrade_0_14,
+    include_str!("../docs/upgrading/upgrade-0-14.md")
+);
+page!(
+    calls_per_customer,
+    include_str!("../docs/recipes/calls-per-customer.md")
+);
+page!(cron_job, include_str!("../docs/recipes/cron-job.md"));
+page!(debouncing, include_str!("../docs/recipes/debouncing.md"));
+page!(
+    erasing_a_customer,
+    include_str!("../docs/recipes/erasing-a-customer.md")
+);
+page!(
+    every_instance,
+    include_str!("../docs/recipes/every-instance.md")
+);
+page!(joining, include_str!("../docs/recipes/joining.md"));
+page!(
+    merging_requests,
+    include_str!("../docs/recipes/merging-requests.md")
+);
+page!(rebuilding, include_str!("../docs/recipes/rebuilding.md"));
+page!(
+    request_outcome,
+    include_str!("../docs/recipes/request-outcome.md")
+);
+page!(
+    separate_binaries,
+    include_str!("../docs/recipes/separate-binaries.md")
+);
+page!(
+    splitting_a_handler,
+    include_str!("../docs/recipes/splitting-a-handler.md")
+);

@@ -1,7 +1,7 @@
 //! Turns the examples in `docs` into doc tests. They are tested here because this
 //! crate depends on every store and on the test helpers. Only `docs/stores/clients.md` is tested
 //! elsewhere: in `tests/clients`, which has the other database clients. The README's blocks form
-//! one program, which `tests/readme.rs` runs. `recipes.md` has the programs of recipes that the manual only describes.
+//! one program, which `tests/readme.rs` runs.
 
 macro_rules! page {
     ($name:ident, $text:expr) => {
@@ -10,8 +10,6 @@ macro_rules! page {
     };
 }
 
-#[cfg(feature = "postgres")]
-page!(Recipes, include_str!("recipes.md"));
 page!(Contents, include_str!("../../docs/README.md"));
 page!(Installation, include_str!("../../docs/installation.md"));
 page!(Concepts, include_str!("../../docs/concepts.md"));
@@ -88,4 +86,89 @@ page!(
 page!(
     EndedTransactions,
     include_str!("../../docs/ended-transactions.md")
+);
+page!(
+    Upgrade2,
+    include_str!("../../docs/upgrading/upgrade-0-2.md")
+);
+page!(
+    Upgrade3,
+    include_str!("../../docs/upgrading/upgrade-0-3.md")
+);
+page!(
+    Upgrade4,
+    include_str!("../../docs/upgrading/upgrade-0-4.md")
+);
+page!(
+    Upgrade5,
+    include_str!("../../docs/upgrading/upgrade-0-5.md")
+);
+page!(
+    Upgrade6,
+    include_str!("../../docs/upgrading/upgrade-0-6.md")
+);
+page!(
+    Upgrade7,
+    include_str!("../../docs/upgrading/upgrade-0-7.md")
+);
+page!(
+    Upgrade8,
+    include_str!("../../docs/upgrading/upgrade-0-8.md")
+);
+page!(
+    Upgrade9,
+    include_str!("../../docs/upgrading/upgrade-0-9.md")
+);
+page!(
+    Upgrade10,
+    include_str!("../../docs/upgrading/upgrade-0-10.md")
+);
+page!(
+    Upgrade11,
+    include_str!("../../docs/upgrading/upgrade-0-11.md")
+);
+page!(
+    Upgrade12,
+    include_str!("../../docs/upgrading/upgrade-0-12.md")
+);
+page!(
+    Upgrade13,
+    include_str!("../../docs/upgrading/upgrade-0-13.md")
+);
+page!(
+    Upgrade14,
+    include_str!("../../docs/upgrading/upgrade-0-14.md")
+);
+page!(
+    CallsPerCustomer,
+    include_str!("../../docs/recipes/calls-per-customer.md")
+);
+page!(CronJob, include_str!("../../docs/recipes/cron-job.md"));
+page!(Debouncing, include_str!("../../docs/recipes/debouncing.md"));
+page!(
+    ErasingACustomer,
+    include_str!("../../docs/recipes/erasing-a-customer.md")
+);
+page!(
+    EveryInstance,
+    include_str!("../../docs/recipes/every-instance.md")
+);
+#[cfg(feature = "brokers")]
+page!(Joining, include_str!("../../docs/recipes/joining.md"));
+page!(
+    MergingRequests,
+    include_str!("../../docs/recipes/merging-requests.md")
+);
+page!(Rebuilding, include_str!("../../docs/recipes/rebuilding.md"));
+page!(
+    RequestOutcome,
+    include_str!("../../docs/recipes/request-outcome.md")
+);
+page!(
+    SeparateBinaries,
+    include_str!("../../docs/recipes/separate-binaries.md")
+);
+page!(
+    SplittingAHandler,
+    include_str!("../../docs/recipes/splitting-a-handler.md")
 );

@@ -97,7 +97,7 @@ mod tests {
     fn the_example_in_the_broker_guide_matches_this_file() {
         let (_, code) = include_str!("flat_json.rs").split_once("\n\n").unwrap();
         let (code, _) = code.split_once("\nmod tests").unwrap();
-        let page = include_str!("../../../docs/brokers.md");
+        let page = include_str!("../../../docs/recipes/joining.md");
         assert!(page.contains(&format!("```rust\n{code}```")));
     }
 

@@ -254,7 +254,7 @@ async fn retry_queues_and_other_bindings_still_deliver_after_the_move() {
     rig.take(&rig.queue(".dead"), 2).await;
 }
 
-/// Follows the changelog's steps for a rollback, with and without the deletion of the successor.
+/// Follows the upgrade guide's steps for a rollback, with and without the deletion of the successor.
 #[tokio::test]
 async fn a_second_upgrade_works_after_a_rollback() {
     join_all([true, false].map(async |deletes_successor| {

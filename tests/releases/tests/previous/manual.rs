@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use crate::{PREVIOUS, compile};
 
 /// The changes that users of the previous release must make, as (file in the archive, old text, new text, name).
-/// The name is the part of the old text that the changelog's upgrade steps mention.
+/// The name is the part of the old text that the upgrade guide mentions.
 const EDITS: &[(&str, &str, &str, &str)] = &[];
 
 /// The crates in `examples`, each after its dependencies, as (crate name, root file, argument for `rustc`).
@@ -45,7 +45,7 @@ fn the_previous_manual_and_examples_compile() {
     let root = folder.path();
     let archive = package.join(PREVIOUS).join("manual.tar.xz");
     compile::unpack(&archive, root);
-    apply_edits(root, &package.join("../../CHANGELOG.md"));
+    apply_edits(root, &package.join("../../docs/upgrading"));
 
     let mut compiler = compile::Compiler::new(root, &FEATURES);
     let mut check = |name: &str, source: &Path, kind: &str| {
@@ -71,17 +71,16 @@ fn the_previous_manual_and_examples_compile() {
     }
 }
 
-fn apply_edits(root: &Path, changelog: &Path) {
-    let changelog = fs::read_to_string(changelog).unwrap();
-    let heading = format!("Upgrading from {PREVIOUS} ");
-    let mut sections = changelog
-        .split("\n## ")
-        .flat_map(|entry| entry.split("\n### "));
-    let steps = sections.find(|section| section.starts_with(&heading));
+fn apply_edits(root: &Path, guides: &Path) {
+    let heading = format!("# Upgrading from {PREVIOUS} ");
+    let guide: Option<String> = pages(guides)
+        .iter()
+        .map(|page| fs::read_to_string(page).unwrap())
+        .find(|text| text.starts_with(&heading));
     for (file, old, new, name) in EDITS {
         assert!(
-            old.contains(name) && steps.is_some_and(|steps| steps.contains(name)),
-            "`{name}` must be part of `{old}`, and of the changelog's section \"{heading}..\""
+            old.contains(name) && guide.as_ref().is_some_and(|guide| guide.contains(name)),
+            "`{name}` must be part of `{old}`, and of the guide \"{heading}..\""
         );
         let text = fs::read_to_string(root.join(file)).unwrap();
         assert!(text.contains(old), "`{file}` does not contain `{old}`");
