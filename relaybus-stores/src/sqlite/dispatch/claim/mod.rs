@@ -209,11 +209,16 @@ impl Sessions {
         } else {
             Durability::Full
         };
+        // Going first after each publish would claim one event at a time. In line, a cycle claims what the writers ahead of it publish.
+        let role: Role = match may_be_undone && !session.last_claim.was_cut {
+            true => Role::Background,
+            false => Role::Cycle,
+        };
         let outcomes = match self
             .db
             .connections
             .writer()
-            .run_with(needed, Role::Cycle, vec![call])
+            .run_with(needed, role, vec![call])
             .await
         {
             Ok(results) => results.into_iter().next().unwrap_or_default(),
@@ -253,6 +258,7 @@ impl Sessions {
             session.last_claim = LastClaim {
                 has_keys: keyed || (session.last_claim.has_keys && found == 0),
                 runs: found,
+                was_cut: found >= plan.limit,
                 average_bytes: bytes / claim.heads.len().max(1),
             };
             turn.more |= found >= plan.limit || !claim.unreadable.is_empty();
