@@ -128,7 +128,7 @@ pub enum Action {
         since: Option<Timestamp>,
     },
     /// Does a [`Backfill`](Self::Backfill) that also repeats the handled events, like [`DeliverAgain`](Self::DeliverAgain). It cannot
-    /// [rebuild a read model](crate::docs::subscriptions#rebuilding-a-read-model).
+    /// [rebuild a read model](crate::docs::rebuilding).
     #[doc(alias = "replay")]
     BackfillAgain {
         /// The handler or route. It must have a durable subscription.

@@ -65,7 +65,7 @@ pub enum Binding {
 ///
 /// Both methods must be pure functions. In particular, decoding a redelivered message must produce the same event id,
 /// because the inbox deduplicates events by source and id. The manual has a
-/// [complete example](crate::docs::brokers#joining-an-existing-system).
+/// [complete example](crate::docs::joining).
 ///
 /// ```
 /// use relaybus::Envelope;
