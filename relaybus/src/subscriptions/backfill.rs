@@ -35,7 +35,7 @@ use crate::event::EventId;
 use crate::handler_id::HandlerId;
 use crate::reports::INTERVAL;
 use crate::store::operate::bodies::each_event;
-use crate::store::operate::{Change, Count, EventSearch, Pause, PauseTarget, Record};
+use crate::store::operate::{Change, Count, EventSearch, Page, Pause, PauseTarget, Record};
 use crate::store::stable_hash;
 use crate::store::subscriptions::{EventSummary, Scan, Subscription};
 
@@ -47,6 +47,9 @@ const SOURCE_SAMPLE: usize = 200;
 
 /// A backfill in the audit log, with its handler.
 type Found = (Record, Progress, HandlerId);
+
+/// A page of events, with the place at which it begins.
+type ReadPage = (Option<String>, Page<EventSummary>);
 
 impl Admin {
     /// Records a backfill for a handler that is subscribing, and pauses the handler.
@@ -106,20 +109,61 @@ impl Admin {
         Ok(!self.unfinished_backfills(handlers).await?.is_empty())
     }
 
-    /// Runs the unfinished backfills of these handlers, except those that another process is working on.
+    /// Runs the unfinished backfills of these handlers, except those that another process is working on. They advance
+    /// together, so that they read each page of events once. One that fails does not stop the others.
     pub(crate) async fn continue_backfills(&self, handlers: &[HandlerId], worker: &str) -> Result {
-        for (record, progress, handler) in self.unfinished_backfills(handlers).await? {
-            let now = self.now().await?;
-            let is_idle =
-                progress.stage == Stage::Paused || now.since(progress.updated_at) >= INTERVAL;
-            if is_idle {
-                let done = self
-                    .continue_action(record.number, &Actor::new(worker))
-                    .await?;
-                tracing::info!(handler = %crate::escaped::Escaped(&handler), outcome = done.outcome, "the backfill has finished");
+        let mut running: Vec<Found> = self.unfinished_backfills(handlers).await?;
+        let mut result: Result = Ok(());
+        if running.is_empty() {
+            return result;
+        }
+        let now: Timestamp = self.now().await?;
+        running.retain(|(_, progress, _)| {
+            progress.stage == Stage::Paused || now.since(progress.updated_at) >= INTERVAL
+        });
+        while !running.is_empty() {
+            // A page is shared for one round only, because a scan must not use one from before its own preparation.
+            let mut page: Option<ReadPage> = None;
+            for mut one in std::mem::take(&mut running) {
+                match self.advance(&mut one, &mut page, worker).await {
+                    Ok(has_more) => running.extend(has_more.then_some(one)),
+                    Err(error) => result = result.and(Err(error)),
+                }
             }
         }
-        Ok(())
+        result
+    }
+
+    /// Scans one page for a backfill, or runs what precedes or follows its scan. Returns whether work remains.
+    async fn advance(
+        &self,
+        (record, progress, handler): &mut Found,
+        page: &mut Option<ReadPage>,
+        worker: &str,
+    ) -> Result<bool> {
+        if !matches!(progress.stage, Stage::Paused | Stage::Scanning) {
+            let done = self
+                .continue_action(record.number, &Actor::new(worker))
+                .await?;
+            tracing::info!(handler = %crate::escaped::Escaped(&handler), outcome = done.outcome, "the backfill has finished");
+            return Ok(false);
+        }
+        let (stage, stored_at) = (progress.stage, progress.updated_at);
+        let since: Option<Timestamp> = progress.action.backfill().and_then(|(_, since)| since);
+        progress.updated_at = self.now().await?;
+        let changes: Changes = match stage {
+            Stage::Scanning => self.scan(progress, handler, since, page).await?,
+            _ => self.next_backfill_change(progress, handler, since).await?,
+        };
+        // A page without events for the handler needs no transaction, except to show that this worker is still at work.
+        let is_recent: bool = progress.updated_at.since(stored_at) < INTERVAL / 4;
+        if changes.is_empty() && progress.stage == stage && is_recent {
+            progress.updated_at = stored_at;
+        } else {
+            *record = self.step(progress, record.steps, changes).await?;
+            *progress = Progress::of(record)?;
+        }
+        Ok(true)
     }
 
     /// Explains why an operator cannot pause or resume a whole handler now, if the reason is its backfill.
@@ -270,7 +314,7 @@ impl Admin {
                 progress.stage = Stage::Scanning;
                 NOTHING
             }
-            Stage::Scanning => return self.scan(progress, handler, since).await,
+            Stage::Scanning => return self.scan(progress, handler, since, &mut None).await,
             Stage::Scanned => {
                 progress.stage = Stage::None;
                 progress.uncounted += u64::from(progress.owns_pause);
@@ -369,11 +413,18 @@ impl Admin {
         progress: &mut Progress,
         handler: &HandlerId,
         since: Option<Timestamp>,
+        latest: &mut Option<ReadPage>,
     ) -> Result<Changes> {
-        let store = self.subscription_store();
-        let page = store
-            .scan_events(Scan::All, progress.place.as_deref(), BATCH)
-            .await?;
+        let (_, page) = match latest {
+            Some(read) if read.0 == progress.place => read,
+            _ => {
+                let (store, place) = (self.subscription_store(), progress.place.clone());
+                let page = store
+                    .scan_events(Scan::All, place.as_deref(), BATCH)
+                    .await?;
+                latest.insert((place, page))
+            }
+        };
         progress.selected += page.items.len() as u64;
         let of_its_types =
             (page.items.iter()).filter(|one| progress.types.contains(&one.event_type));
@@ -381,21 +432,21 @@ impl Admin {
             .map(|one| one.stored_at)
             .chain(progress.oldest_at)
             .min();
-        progress.place = page.next;
+        progress.place.clone_from(&page.next);
         if progress.place.is_none() {
             progress.stage = Stage::Scanned;
         }
         let repeats: bool = matches!(progress.action, Action::BackfillAgain { .. });
-        let is_wanted = |event: &EventSummary| {
+        let is_wanted = |event: &&EventSummary| {
             progress.types.contains(&event.event_type)
                 && since.is_none_or(|since| event.stored_at >= since)
                 && (event.lacks(handler) || repeats && event.handlers.contains(handler))
         };
-        let wanted = page.items.into_iter().filter(is_wanted);
-        let (erased, intact): (Vec<EventSummary>, Vec<EventSummary>) =
+        let wanted = page.items.iter().filter(is_wanted);
+        let (erased, intact): (Vec<&EventSummary>, Vec<&EventSummary>) =
             wanted.partition(|event| event.is_erased);
         progress.skipped += erased.len() as u64;
-        let (intact, had): (Vec<EventSummary>, Vec<EventSummary>) =
+        let (intact, had): (Vec<&EventSummary>, Vec<&EventSummary>) =
             intact.into_iter().partition(|event| event.lacks(handler));
         let mut ids = Vec::from_iter(intact.iter().map(|event| event.id.clone()));
         if handler.is_route() {
@@ -412,13 +463,10 @@ impl Admin {
             .await?;
             ids.retain(|id| !foreign.contains(id));
         }
-        let had: Vec<EventId> = had.into_iter().map(|event| event.id).collect();
+        let had = Vec::from_iter(had.iter().map(|event| event.id.clone()));
+        let new = (!ids.is_empty()).then(|| Change::Deliver(handler.clone(), ids));
         let again = (!had.is_empty()).then(|| Change::DeliverAgain(handler.clone(), had));
-        Ok(progress.timed(
-            [Change::Deliver(handler.clone(), ids)]
-                .into_iter()
-                .chain(again),
-        ))
+        Ok(progress.timed(new.into_iter().chain(again)))
     }
 
     /// Whether a route's backfill takes the events without a delivery whatever their source.

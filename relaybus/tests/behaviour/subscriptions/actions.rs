@@ -463,3 +463,34 @@ async fn a_backfill_after_a_purge_says_from_when_events_exist() {
         "{warnings:?}"
     );
 }
+
+#[tokio::test(start_paused = true)]
+async fn the_backfills_of_many_new_handlers_share_one_scan() {
+    // The reads that 5,000 further events cost, which are ten pages.
+    let reads = async |handlers: usize| {
+        let mut counts: Vec<usize> = Vec::new();
+        for events in [500, 5_500] {
+            let service = Service::new();
+            let api = service.plain().build().unwrap();
+            let others: EventBatch = (1..events).map(|_| shipped("o")).collect();
+            api.publish_all_detached(others).await.unwrap();
+            api.publish_detached(placed("o", 1)).await.unwrap();
+            let probe = Probe::new(service.store.clone());
+            let (mut builder, mut seen) = (
+                RelayBus::builder(probe.clone()).clock(service.clock),
+                Vec::new(),
+            );
+            for number in 0..handlers {
+                let (handler, handled) = recording(&format!("h{number}"), &[PLACED]);
+                builder = builder.handler(handler.backfill(Backfill::All));
+                seen.push(handled);
+            }
+            let _worker = started(builder).await;
+            pass(secs(30)).await;
+            assert!(seen.iter().all(|handled| handled.count() == 1));
+            counts.push(probe.subscription_uses() + probe.admin_uses());
+        }
+        counts[1] - counts[0]
+    };
+    assert_eq!(reads(30).await, reads(3).await);
+}
