@@ -5,12 +5,15 @@ use std::sync::Arc;
 use relaybus::RelayBus;
 use relaybus::event::OrderingKey;
 use relaybus::store::operate::{Change, Pause, PauseTarget, Step};
-use relaybus::store::{ClaimRequest, EventStore, HandlerSlots, Settlement, TurnRequest};
+use relaybus::store::{
+    ClaimRequest, DeliveryId, EventStore, HandlerSlots, Settlement, TurnRequest,
+};
 use relaybus_servers::Started;
 use relaybus_stores::PostgresStore;
-use relaybus_testing::store_suite::kit::{Worker, again, append, at, buried, event, handler};
+use relaybus_testing::store_suite::kit::{self, Worker, again, append, at, buried, event, handler};
 use sqlx::{AssertSqlSafe, Connection, Executor, PgConnection};
 
+use crate::admin_kit::step;
 use crate::kit::completions;
 use crate::skipped_keys::Poller;
 
@@ -101,10 +104,14 @@ async fn many_blocked_keys_cost_a_fixed_amount_and_are_found_when_they_become_fr
             .execute("SELECT pg_stat_statements_reset()")
             .await
             .unwrap();
-        poller.stays_idle().await;
-        assert_eq!(poller.cycles, 1);
-        let buffers =
-            "SELECT sum(shared_blks_hit + shared_blks_read)::bigint FROM pg_stat_statements";
+        for _ in 0..5 {
+            assert_eq!(poller.poll().await, [""; 0]);
+            assert_eq!(poller.cycles, 1);
+            act_on_another_handler(&other).await;
+        }
+        // The actions' own statements do not count.
+        let buffers = "SELECT sum(shared_blks_hit + shared_blks_read)::bigint FROM pg_stat_statements \
+            WHERE query ~ 'relaybus_deliveries|relaybus_sessions'";
         costs.push(
             sqlx::query_scalar(buffers)
                 .fetch_one(&mut admin)
@@ -160,6 +167,68 @@ async fn a_page_of_blocked_keys_counts_their_followers_in_one_statement() {
             .await
             .unwrap();
         assert_eq!(calls, 1);
+    }
+}
+
+/// Pauses and resumes a handler that the worker does not run.
+async fn act_on_another_handler(store: &PostgresStore) {
+    let target = PauseTarget {
+        handler: handler("other"),
+        key: None,
+    };
+    let pause = Pause {
+        target: target.clone(),
+        since: at(1),
+        actor: String::new(),
+        reason: String::new(),
+    };
+    for change in [Change::Pause(pause), Change::Resume(target)] {
+        let record = store.parts().admin.step(&step(change)).await.unwrap();
+        assert_eq!(record.count, 1);
+    }
+}
+
+/// Counts the buffers of a poll of `wait_for` for the last event of a batch without keys, and those of a rerun per event.
+#[tokio::test]
+async fn a_lookup_and_a_rerun_cost_the_same_in_a_batch_of_any_size() {
+    let (server, mut admin) = server_with_statistics().await;
+    let mut buffers = async |of: &str| -> i64 {
+        let read = "SELECT coalesce(sum(shared_blks_hit + shared_blks_read), 0)::bigint FROM pg_stat_statements WHERE query ~ $1";
+        let count = sqlx::query_scalar(read)
+            .bind(of)
+            .fetch_one(&mut admin)
+            .await;
+        admin
+            .execute("SELECT pg_stat_statements_reset()")
+            .await
+            .unwrap();
+        count.unwrap()
+    };
+    for count in [500, 5_000] {
+        let store = PostgresStore::builder(server.address()).schema(format!("batch_{count}"));
+        let store = Arc::new(store.build().unwrap());
+        store.complete_setup().await.unwrap();
+        let mut batch = kit::batch((0..count).map(|n| event(&format!("e{n}")).fresh()), at(0));
+        batch.by_store_clock = true;
+        store.parts().outbox.append_alone(&batch).await.unwrap();
+        let ids = Vec::from_iter(batch.events.iter().map(|one| one.envelope.id.clone()));
+        let sought = [(DeliveryId::new(handler("h"), ids[count - 1].clone()), None)];
+        buffers("").await;
+        let facts = store.parts().admin.delivery_facts(&sought).await.unwrap();
+        assert_eq!(facts[0].is_dead, Some(false));
+        let lookup: i64 = buffers("WITH sought").await;
+
+        let handled = format!("TRUNCATE batch_{count}.relaybus_deliveries");
+        let mut own = PgConnection::connect(server.address()).await.unwrap();
+        own.execute(AssertSqlSafe(handled)).await.unwrap();
+        let rerun = step(Change::DeliverAgain(handler("h"), ids));
+        assert_eq!(
+            store.parts().admin.step(&rerun).await.unwrap().count,
+            count as u64
+        );
+        let rerun: i64 = buffers("relaybus_events").await / i64::try_from(count).unwrap();
+        println!("{count} events: {lookup} buffers for a lookup, {rerun} per event of a rerun");
+        assert!(lookup <= 16 && rerun <= 40, "{lookup} {rerun}");
     }
 }
 

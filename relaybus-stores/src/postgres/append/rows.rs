@@ -245,13 +245,13 @@ pub(crate) fn values_of<'e>(
     values.push("due_times", PgValue::Times(deliveries.due));
     values.push("due", PgValue::Time(Some(due)));
     values.push("sizes", PgValue::Int4s(deliveries.sizes));
+    values.push("places", PgValue::Int4s(deliveries.positions));
     if let Some((slots, locks)) = keys {
         let envelope_keys = rows.iter().map(|row| row.envelope_key().map(Cow::Borrowed));
         let unordered = unless_uniform(rows, &0, |row| i16::from(row.event.is_unordered));
         values.push("keys", PgValue::Texts(envelope_keys.collect()));
         values.push("unordered", PgValue::Int2s(unordered));
         values.push("key_numbers", PgValue::Int8s(deliveries.keys));
-        values.push("places", PgValue::Int4s(deliveries.positions));
         values.push("slots", PgValue::Int4s(slots));
         values.push("key_locks", PgValue::Int4(locks as i32));
     }

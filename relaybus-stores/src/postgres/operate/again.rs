@@ -10,11 +10,12 @@
 //! - *A worker repeats the first delivery's completion.* The new delivery has another id.
 
 use relaybus::store::operate::{DeliveryFacts, DeliveryOutcome, Sought};
-use relaybus::store::{DeliveryId, ERASED_HEADERS, RERUN_CLAIMS};
+use relaybus::store::{DeliveryId, RERUN_CLAIMS};
 use relaybus::{Result, clock::Timestamp, event::EventId, registry::HandlerId};
 use sqlx::{Row, postgres::PgRow};
 
-use super::{Operator, deliver::deliver};
+use super::Operator;
+use super::deliver::{add, lock_intact};
 use crate::postgres::connection::session_connection::SessionConnection;
 use crate::postgres::encoding::args::{Binds, decode_id, encode_ids, key_hash};
 use crate::postgres::encoding::decode::key;
@@ -34,27 +35,30 @@ pub(super) async fn deliver_again(
     (handler, number): (&HandlerId, i16),
     now: Timestamp,
 ) -> sqlx::Result<usize> {
-    let mut sought: Vec<Sought> = Vec::new();
-    let all = Binds::default().bind("ids", encode_ids(events.iter()));
-    for row in connection.rows(&sql.lock_events, all).await? {
-        if row.try_get::<Option<&str>, _>("headers")? != Some(ERASED_HEADERS)
-            && let Some(id) = decode_id(row.try_get("id")?)
-        {
+    let (mut sought, mut locked): (Vec<Sought>, Vec<PgRow>) = Default::default();
+    for row in lock_intact(sql, connection, events).await? {
+        if let Some(id) = decode_id(row.try_get("id")?) {
             let id = DeliveryId::new(handler.clone(), EventId::stored(id));
             sought.push((id, key(&row)?));
+            locked.push(row);
         }
     }
     let found: Vec<PgRow> = connection.rows(&sql.delivery_facts, binds(&sought)).await?;
-    let mut handled: Vec<EventId> = Vec::new();
-    for (row, (id, _)) in found.iter().zip(&sought) {
+    let mut handled: Vec<PgRow> = Vec::new();
+    for (row, event) in found.iter().zip(locked) {
         if facts(row)?.outcome() == DeliveryOutcome::Done {
-            handled.push(id.event_id().clone());
+            handled.push(event);
         }
     }
-    let ids: Vec<Vec<u8>> = encode_ids(handled.iter());
-    let forgotten = Binds::default().bind("handler", number).bind("ids", ids);
-    connection.rows(&sql.forget_handler, forgotten).await?;
-    deliver(sql, connection, &handled, number, RERUN_CLAIMS, now).await
+    add(
+        &sql.add_handlers_again,
+        connection,
+        &handled,
+        number,
+        RERUN_CLAIMS,
+        now,
+    )
+    .await
 }
 
 fn binds(sought: &[Sought]) -> Binds {

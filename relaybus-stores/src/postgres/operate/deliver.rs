@@ -1,36 +1,63 @@
-//! Creates deliveries of stored events for a handler that never had them. A publish does the same when its event is
-//! already stored (`append/add_handlers`), so both use the SQL statement `add_handlers`.
+//! Creates deliveries of stored events. A publish does the same when its event is already stored (`append/add_handlers`), so
+//! both use the SQL statement `add_handlers`.
 
 use relaybus::store::{ERASED_HEADERS, lane_of};
 use relaybus::{clock::Timestamp, event::EventId};
 use sqlx::Row;
+use sqlx::postgres::PgRow;
 
 use crate::postgres::connection::session_connection::SessionConnection;
 use crate::postgres::encoding::args::{
     Binds, Time, claims_column, decode_id, encode_ids, key_hash,
 };
 use crate::postgres::sql::Sql;
+use crate::statements::Statement;
 
-/// Adds a delivery for `handler` to each of `events`, except those whose payloads are erased. Their version numbers
-/// begin at `claims`. Returns the number of added deliveries.
+/// Adds a delivery for `handler` to each of `events` that never had one, unless its payload is erased. Returns their number.
 pub(super) async fn deliver(
     sql: &Sql,
     connection: &mut SessionConnection,
     events: &[EventId],
     handler: i16,
+    now: Timestamp,
+) -> sqlx::Result<usize> {
+    let locked: Vec<PgRow> = lock_intact(sql, connection, events).await?;
+    add(&sql.add_handlers, connection, &locked, handler, 0, now).await
+}
+
+/// Locks the events, and returns the rows of those whose payloads are not erased.
+pub(super) async fn lock_intact(
+    sql: &Sql,
+    connection: &mut SessionConnection,
+    events: &[EventId],
+) -> sqlx::Result<Vec<PgRow>> {
+    let mut intact: Vec<PgRow> = Vec::new();
+    if !events.is_empty() {
+        let binds = Binds::default().bind("ids", encode_ids(events.iter()));
+        for row in connection.rows(&sql.lock_events, binds).await? {
+            if row.try_get::<Option<&str>, _>("headers")? != Some(ERASED_HEADERS) {
+                intact.push(row);
+            }
+        }
+    }
+    Ok(intact)
+}
+
+/// Runs a variant of `add_handlers` on the `locked` events. The deliveries' version numbers begin at `claims`.
+pub(super) async fn add(
+    statement: &Statement,
+    connection: &mut SessionConnection,
+    locked: &[PgRow],
+    handler: i16,
     claims: i64,
     now: Timestamp,
 ) -> sqlx::Result<usize> {
-    if events.is_empty() {
+    if locked.is_empty() {
         return Ok(0);
     }
-    let found = Binds::default().bind("ids", encode_ids(events.iter()));
     let (mut ids, mut sequences, mut keys) = (Vec::new(), Vec::new(), Vec::new());
     let (mut lanes, mut due_times) = (Vec::new(), Vec::new());
-    for row in connection.rows(&sql.lock_events, found).await? {
-        if row.try_get::<Option<&str>, _>("headers")? == Some(ERASED_HEADERS) {
-            continue;
-        }
+    for row in locked {
         let id: Vec<u8> = row.try_get("id")?;
         let sequence: Option<i64> = row.try_get("sequence")?;
         let key: Option<&str> = row.try_get("key")?;
@@ -53,5 +80,5 @@ pub(super) async fn deliver(
         .bind("due", None::<Time>)
         .bind("now", Time::from(now))
         .bind("claims", claims_column(claims));
-    Ok(connection.rows(&sql.add_handlers, binds).await?.len())
+    Ok(connection.rows(statement, binds).await?.len())
 }

@@ -8,7 +8,7 @@
 //!    column is never cleared.
 //! 2. If it has a key, through the index on handler, key and sequence number, using its event's sequence number.
 //! 3. Otherwise, among the handler's deliveries whose due time equals the event's `created_at`. These are scanned one
-//!    by one. With the server's clock, they are only the deliveries that one statement published for that handler.
+//!    by one. With the server's clock, that is normally one delivery, or the whole batch if release 0.13.0 has stored it.
 
 use std::collections::{BTreeMap, BTreeSet};
 

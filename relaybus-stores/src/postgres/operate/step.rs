@@ -185,10 +185,15 @@ impl<'a> PreparedStep<'a> {
         let Some((affected, has_more)) = self.apply().await? else {
             return Ok(None);
         };
+        let only_of: Option<&str> = match affected {
+            0 => Some(""),
+            _ => only_handler(step),
+        };
         let binds = plan()
             .bind("body", step.body.as_str())
             .bind("hits", bigint(affected))
-            .bind("finished", step.is_last && !has_more);
+            .bind("finished", step.is_last && !has_more)
+            .bind("handler", only_of);
         let after = only(self.connection.rows(&sql.write_record, binds).await?)?;
         self.connection.run("COMMIT").await?;
         Ok(Some(after))
@@ -229,9 +234,7 @@ impl<'a> PreparedStep<'a> {
                         .bind("parks", *parks);
                     connection.rows(&sql.give_up, binds).await?.len()
                 }
-                Change::Deliver(to, ids) => {
-                    deliver(sql, connection, ids, number(to), 0, now).await?
-                }
+                Change::Deliver(to, ids) => deliver(sql, connection, ids, number(to), now).await?,
                 Change::DeliverAgain(to, ids) => {
                     deliver_again(sql, connection, ids, (to, number(to)), now).await?
                 }
@@ -284,6 +287,26 @@ impl<'a> PreparedStep<'a> {
         );
         self.connection.rows(statement, binds).await.map(drop)
     }
+}
+
+/// The only handler whose deliveries the step can make claimable, or `""` for none. Returns `None` if there may be several.
+fn only_handler(step: &Step) -> Option<&str> {
+    let mut handlers: Vec<&HandlerId> = Vec::new();
+    for (change, _) in &step.changes {
+        match change {
+            Change::Requeue(all) => handlers.extend(all.iter().map(|(one, _)| one.id.handler())),
+            Change::Discard(all) | Change::DiscardPending(all) => {
+                handlers.extend(all.iter().map(|one| one.id.handler()));
+            }
+            Change::RunNow(one) | Change::GiveUp(one, ..) => handlers.push(one.id.handler()),
+            Change::Deliver(to, _) | Change::DeliverAgain(to, _) => handlers.push(to),
+            Change::Resume(target) | Change::EndPause(target) => handlers.push(&target.handler),
+            Change::Pause(_) => {}
+            Change::HandOver { .. } | Change::EndSession(_) | Change::Purge(_) => return None,
+        }
+    }
+    handlers.dedup();
+    (handlers.len() <= 1).then(|| handlers.pop().map_or("", HandlerId::as_str))
 }
 
 fn dead_binds<'d>(letters: impl Iterator<Item = &'d Delivery>) -> Binds {

@@ -12,10 +12,10 @@ WITH sought AS MATERIALIZED (
   LEFT JOIN LATERAL (
     SELECT f.key, f.created_at, f.sequence, f.handlers, f.removed, f.handed_over FROM {events} f WHERE f.id = w.id OFFSET 0) e ON true
 ), unkeyed AS MATERIALIZED (
-  -- unkeyed: the events of one publish share their time, so their deliveries are read once for all of them.
+  -- unkeyed: several events can share their time, so their deliveries are read once for all of them.
   SELECT x.* FROM (SELECT DISTINCT handler, created_at FROM sought WHERE sequence IS NULL) s CROSS JOIN LATERAL (
     SELECT d.event_id, d.handler FROM {deliveries} d
-    WHERE d.handler = s.handler AND NOT d.dead AND d.key IS NULL AND d.available_at = s.created_at OFFSET 0) x
+    WHERE d.handler = s.handler AND NOT d.dead AND d.key IS NULL AND d.available_at = s.created_at ORDER BY d.available_at, d.id OFFSET 0) x
 )
 SELECT coalesce(
     (SELECT d.dead FROM {deliveries} d WHERE d.event_id = s.id AND d.updated_at IS NOT NULL AND d.handler + 0 = s.handler LIMIT 1),
@@ -25,9 +25,3 @@ SELECT coalesce(
       ELSE (SELECT false FROM {deliveries} d WHERE d.handler = s.handler AND NOT d.dead AND d.key IS NOT NULL AND d.event_id = s.id LIMIT 1) END),
   (s.handler = ANY(s.handlers)) IS TRUE, (s.handler = ANY(s.removed)) IS TRUE, (s.handler = ANY(s.handed_over)) IS TRUE
 FROM sought s ORDER BY s.place
-
--- name: forget_handler
--- Makes events look as if they never had the handler. The same transaction then delivers them to it.
--- binds: handler ids
-{#history}WITH r AS (DELETE FROM {completed} WHERE handler = :handler::smallint AND event_id = ANY(:ids::bytea[]))
-{/history}UPDATE {events} e SET handlers = array_remove(e.handlers, :handler::smallint), {>keep_own_xid} WHERE e.id = ANY(:ids::bytea[])

@@ -36,12 +36,15 @@ coalesce((:keyed_marks::timestamptz[])[array_position(:marked::smallint[], h.id)
 
 -- name: survey
 -- Computes the new low-water marks of the handlers in `wanted`, or of all handlers if it is null. The search starts at
--- the old marks, unless an admin action has run a step or the server has changed since they were computed.
+-- the old marks, unless an admin action has run a step that may concern them, or the server has changed since they were computed.
 -- binds: wanted ceiling first_action steps server number writers writer_numbers marked unkeyed_marks keyed_marks sessions_mark
 WITH actions AS MATERIALIZED (
   -- actions: how many steps (transactions) recent admin actions have committed. A step can make deliveries pending
-  -- before the low-water marks, so a change in this count means that the old marks must be ignored.
-  SELECT f.first, (SELECT coalesce(sum(a.steps), 0)::bigint FROM {actions} a WHERE a.number >= f.first) AS steps FROM (
+  -- before the low-water marks, so a change in this count means that the old marks must be ignored. The steps that
+  -- `write_record` has counted for other handlers are subtracted.
+  SELECT f.first, (SELECT coalesce(sum(a.steps), 0)::bigint FROM {actions} a WHERE a.number >= f.first) - (
+    SELECT coalesce(sum(m.value), 0)::bigint FROM {meta} m WHERE m.name BETWEEN 'steps of 0' AND 'steps of 99999'
+      AND substr(m.name, 10) <> ALL(coalesce(:wanted::smallint[], ARRAY(SELECT id FROM {handlers}))::text[])) AS steps FROM (
     -- Chooses the audit log entry from which steps are counted. Later surveys pass the result back as `first_action`.
     -- Counting starts at the oldest unfinished action, and at least 64 entries before the newest. That margin covers an
     -- action whose entry is not committed yet, and so is invisible. If more than 64 newer entries are visible, the

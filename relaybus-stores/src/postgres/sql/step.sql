@@ -11,7 +11,13 @@ INSERT INTO {actions} (plan) SELECT :plan::text WHERE NOT EXISTS (SELECT 1 FROM 
 SELECT number, body, steps, hits, finished FROM {actions} WHERE plan = :plan FOR UPDATE
 
 -- name: write_record
--- binds: plan body hits finished
+-- If `handler` is not null, the step concerns only that handler, or none if it is empty. The statement counts such steps in `meta`,
+-- so that the workers of other handlers can ignore them (see `survey`).
+-- binds: plan body hits finished handler
+WITH counted AS (
+  INSERT INTO {meta} AS m (name, value) SELECT 'steps of ' || coalesce({>handler_number}, 0), 1 WHERE :handler::text IS NOT NULL
+  ON CONFLICT (name) DO UPDATE SET value = m.value + 1
+)
 UPDATE {actions} SET body = :body, steps = steps + 1, hits = hits + :hits, finished = :finished WHERE plan = :plan
 RETURNING number, body, steps, hits, finished
 

@@ -12,7 +12,8 @@
 //!   It remembers which transactions were open. When one has ended, it rereads every delivery id that this transaction
 //!   may have inserted.
 //! - *An admin action requeues or hands over deliveries.* Each of the action's transactions increments a count in the
-//!   audit log. When the count has changed, the survey is *full*: it starts at the beginning.
+//!   audit log. When the count has changed, the survey is *full*: it starts at the beginning. A transaction that concerns
+//!   only other handlers has recorded that, and does not count.
 //! - *The clock goes back*, and workers move due times with it. The survey is then full too.
 //! - *A failover undoes completions.* The first survey on the new server is full.
 //! - *Rows are edited by hand.* A survey is full every five minutes.
@@ -105,6 +106,13 @@ impl LowWaterMarks {
         if self.went_back(now) || now.since(self.full_at) >= full_every {
             (self.steps, self.sessions, self.full_at) = (None, None, now);
             self.first_action = None;
+        }
+        let is_same = |ids: &Vec<i16>| {
+            ids.len() == self.handlers.len() && ids.iter().all(|id| self.handlers.contains_key(id))
+        };
+        if !wanted.as_ref().is_none_or(is_same) {
+            // The count is comparable only for the same handlers.
+            self.steps = None;
         }
         let (writers, numbers): (Vec<i64>, Vec<i64>) = self.writers.iter().unzip();
         self.bind(
