@@ -126,16 +126,8 @@ impl Dispatcher {
         let (assignment, stop_now) = (Arc::new(assignment), CancellationToken::new());
         let (assigned, stop) = (assignment.clone(), stop_now.clone());
         let new_loop = move |engine| {
-            let (process, assigned) = (&shared.process_dispatchers, assigned.clone());
-            DispatchLoop::new(
-                engine,
-                &states,
-                shared.clone(),
-                process,
-                assigned,
-                stop.clone(),
-            )
-            .reporting(flights.clone())
+            let (assigned, stop, flights) = (assigned.clone(), stop.clone(), Some(flights.clone()));
+            DispatchLoop::new(engine, &states, shared.clone(), assigned, stop, flights)
         };
         let (fault, sender) = (Arc::default(), phase.clone());
         let work = dispatch(engine.clone(), new_loop, phases, Arc::clone(&fault));

@@ -66,7 +66,7 @@ pub(super) struct ActiveRun {
     pub(super) began: Option<Duration>,
     /// The deliveries that the slot already has and will process next.
     pub(super) behind: VecDeque<Running>,
-    /// Whether the run counts as only a part of a slot: see `dispatch_loop::ahead`.
+    /// Whether the run counts as only a part of a slot: see `runs::ahead`.
     pub(super) is_light: bool,
     /// `None` if the run has a slot of its own.
     pub(super) slot: Option<SharedSlot>,

@@ -1,4 +1,4 @@
-//! Derives from a handler's recent durations how many of its runs count as one slot: see `dispatch_loop::ahead`.
+//! Derives from a handler's recent durations how many of its runs count as one slot: see `runs::ahead`.
 
 use std::time::Duration;
 

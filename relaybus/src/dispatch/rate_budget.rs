@@ -42,8 +42,10 @@ impl Gathered {
 
 #[derive(Debug)]
 pub(super) struct RateBudget {
-    pub(super) throttle: Arc<Throttle>,
+    throttle: Arc<Throttle>,
     pub(super) batch: Option<usize>,
+    /// Set only while the dispatcher gathers a batch.
+    pub(super) gathered: Option<Gathered>,
     /// When a call can follow those that are already claimed.
     booked_until: Duration,
     lead: Duration,
@@ -54,6 +56,7 @@ impl RateBudget {
         Self {
             throttle,
             batch,
+            gathered: None,
             booked_until: Duration::ZERO,
             lead: LEAD,
         }

@@ -1,11 +1,11 @@
 //! The state that all dispatchers of one bus share, including the temporary dispatchers of `run_once` and `drain`.
 
 use super::bus_sessions::BusSessions;
+use super::election::SessionList;
 use super::manual_runs::ManualRuns;
 use super::overdue::Overdue;
 use super::process_dispatchers::ProcessDispatchers;
 use super::rate_limits::KnownLimits;
-use super::session_list::SessionList;
 use crate::attempt::Uncharged;
 
 #[derive(Debug, Default)]

@@ -7,30 +7,18 @@
 //! that; see `manual_runs`.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use super::DispatchLoop;
 use crate::dispatch::assignment::Assignment;
 use crate::dispatch::claim_timer::Aim;
+use crate::dispatch::claims::Round;
 use crate::dispatch::manual_runs::ManualRun;
-use crate::dispatch::process_dispatchers::ProcessDispatchers;
 use crate::dispatch::shared::Shared;
 use crate::engine::Engine;
 use crate::error::{Error, Result};
 use crate::registry::States;
 use crate::store::with_marks;
 use crate::task;
-
-/// The progress of one round of a manual run, which is one claim and the attempts of its deliveries.
-#[derive(Debug, Default)]
-pub(super) struct Round {
-    /// The number of attempts that have finished.
-    pub(super) ended: usize,
-    /// Whether more deliveries may be due after the round's claim.
-    pub(super) has_more: bool,
-    /// The error that ends the round.
-    pub(super) fault: Option<Error>,
-}
 
 /// When a manual run ends.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -67,15 +55,14 @@ pub(crate) async fn run_manually(
         shared: shared.clone(),
         run: run.clone(),
     };
-    // A manual run isolates poison messages only from its own deliveries. A handler may call `drain`, and must not end
-    // up waiting for itself to finish.
+
     let dispatch_loop = DispatchLoop::new(
         engine.clone(),
         &states,
         shared.clone(),
-        &ProcessDispatchers::default(),
         Arc::new(Assignment::everything(engine)),
         run.stop.clone(),
+        None,
     );
     let work = task::spawn(with_marks(async move {
         let _listed = listed;
@@ -107,7 +94,7 @@ impl Drop for Listed {
 impl DispatchLoop {
     async fn run_to_the_end(mut self, until: Until) -> Result<usize> {
         let ended: Result<usize> = self.run_rounds(until).await;
-        self.close().await;
+        self.session.close().await;
         ended
     }
 
@@ -115,11 +102,11 @@ impl DispatchLoop {
         let (mut ended, mut number, mut batches) = (0, 0, MAX_ROUNDS);
         while number < batches {
             if number > 0 {
-                self.shared.manual_runs.check_open()?;
+                self.cx.shared.manual_runs.check_open()?;
             }
             let in_round = async {
                 if number == COUNTING_ROUND {
-                    let backlog = self.engine.store.admin().backlog().await?;
+                    let backlog = self.cx.engine.store.admin().backlog().await?;
                     let unfinished: u64 = backlog.iter().map(|one| one.unfinished).sum();
                     let unfinished = usize::try_from(unfinished).unwrap_or(usize::MAX);
                     batches =
@@ -147,21 +134,22 @@ impl DispatchLoop {
     /// Returns the store's error. The caller must then clean up with [`DispatchLoop::abandon_round`].
     async fn run_round(&mut self) -> Result<usize> {
         // A manual run hears no wake-ups, and the last round may have published events.
-        self.planner.wake(None);
+        self.claims.wake_handlers();
         // A store's scan may have passed the deliveries that earlier rounds have freed or published. So only a scan that
         // begins in this round proves that nothing is due. A new session's first scan does.
-        let mut has_swept: bool = self.session.is_none();
+        let mut has_swept: bool = !self.session.is_open();
         for _ in 0..MAX_ROUNDS {
             let ended = self.run_claim().await?;
             // A store may scan many deliveries before it finds one that can run. An empty result also proves nothing if
             // the session was lost.
-            let has_more: bool = self.manual_run.as_ref().is_some_and(|it| it.has_more);
-            let is_exhausted: bool = !has_more && self.session.is_some();
+            let has_more: bool = self.claims.round.as_ref().is_some_and(|it| it.has_more);
+            let is_exhausted: bool = !has_more && self.session.is_open();
             if ended > 0 || is_exhausted && has_swept {
                 return Ok(ended);
             }
             if is_exhausted {
-                (self.sweep_at, has_swept) = (Duration::ZERO, true);
+                self.claims.sweep_next();
+                has_swept = true;
             }
         }
         Err(Error::DrainIncomplete {
@@ -171,28 +159,28 @@ impl DispatchLoop {
 
     /// Claims once and runs all claimed deliveries to completion, including whole runs of a key.
     async fn run_claim(&mut self) -> Result<usize> {
-        self.manual_run = Some(Round::default());
-        if self.session.is_none() {
-            self.open_session().await;
+        self.claims.round = Some(Round::default());
+        if !self.session.is_open() {
+            self.session.open(&mut self.claims).await;
         }
-        if !self.stop_now.is_cancelled() {
+        if !self.cx.stop_now.is_cancelled() {
             self.turn(Aim::Claim).await;
         }
         loop {
             self.collect();
-            let round = self.manual_run.get_or_insert_default();
+            let round = self.claims.round.get_or_insert_default();
             if let Some(error) = round.fault.take() {
                 return Err(error);
             }
             let ended = round.ended;
             if self.unfinished() == 0 {
-                if !self.poison.waits() {
+                if !self.runs.poison.waits() {
                     return Ok(ended);
                 }
                 self.claim().await;
                 continue;
             }
-            if self.stop_now.is_cancelled() {
+            if self.cx.stop_now.is_cancelled() {
                 return Err(Error::lifecycle(
                     "the batch was cancelled because its future was dropped or the bus is stopping",
                 ));
@@ -206,21 +194,17 @@ impl DispatchLoop {
     /// the same time.
     async fn abandon_round(&mut self) {
         self.stop_claiming();
-        self.cancel.stop();
+        self.runs.cancel_for_shutdown();
         loop {
             self.collect();
-            if self.in_slots == 0 {
+            if self.runs.are_slots_idle() {
                 break;
             }
             self.step_manually().await;
         }
-        self.manual_run = Some(Round::default());
-        while self.unfinished() > 0
-            && self
-                .manual_run
-                .as_ref()
-                .is_some_and(|it| it.fault.is_none())
-        {
+        self.claims.round = Some(Round::default());
+        let has_no_fault = |round: &Round| round.fault.is_none();
+        while self.unfinished() > 0 && self.claims.round.as_ref().is_some_and(has_no_fault) {
             self.step_manually().await;
             self.collect();
         }
@@ -230,14 +214,14 @@ impl DispatchLoop {
         let Some(until) = self.step().await else {
             return;
         };
-        let wait = until.saturating_sub(self.engine.clock.monotonic());
-        let (stop, is_stopped) = (self.stop_now.clone(), self.stop_now.is_cancelled());
+        let wait = until.saturating_sub(self.cx.monotonic());
+        let (stop, is_stopped) = (self.cx.stop_now.clone(), self.cx.stop_now.is_cancelled());
         tokio::select! {
             biased;
             () = stop.cancelled(), if !is_stopped => {}
-            () = self.board.reported() => {}
-            () = self.lease_deadline.alarm().changed() => {}
-            () = self.engine.clock.sleep(wait) => {}
+            () = self.cx.board.reported() => {}
+            () = self.session.lease().alarm().changed() => {}
+            () = self.cx.engine.clock.sleep(wait) => {}
         }
     }
 }

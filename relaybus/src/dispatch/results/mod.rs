@@ -1,86 +1,92 @@
-//! Processes the attempt results that slots report, turning each into a pending completion or failure.
+//! The results of a dispatcher's attempts, from a slot's report until the store has acknowledged them.
+//!
+//! This file turns each report into a pending completion or failure. `answers` applies the store's responses to them.
 
-use super::DispatchLoop;
+mod answers;
+
+use std::sync::Arc;
+
+use super::claims::Claims;
+use super::completions::{Completions, PendingCompletion};
+use super::failures::{Failures, PendingFailure};
+use super::runs::Runs;
+use super::session::Session;
+use super::slots::Report;
+use super::{Context, reports};
 use crate::attempt::{Decision, Ending, Judge, Judgement, Trouble};
-use crate::dispatch::completions::PendingCompletion;
-use crate::dispatch::failures::PendingFailure;
-use crate::dispatch::reports;
-use crate::dispatch::slots::Report;
 use crate::engine::{Engine, HandlerSpec};
 use crate::event::OrderingKey;
 use crate::store::{AfterCrash, Claimed, Completed, Lease, RunPart, Settlement, Verdict};
 
-impl DispatchLoop {
+pub(super) struct Results {
+    cx: Arc<Context>,
+    pub(super) completions: Completions,
+    pub(super) failures: Failures,
+    /// Leases that a handler's own transaction completed. The next dispatch cycle reports them to the store.
+    finished: Vec<Lease>,
+    /// A buffer that is reused to avoid allocations.
+    reports: Vec<Report>,
+}
+
+impl Results {
+    pub(super) fn new(cx: Arc<Context>) -> Self {
+        Self {
+            completions: Completions::new(cx.options()),
+            failures: Failures::default(),
+            finished: Vec::new(),
+            reports: Vec::new(),
+            cx,
+        }
+    }
+
+    pub(super) fn finished(&self) -> &[Lease] {
+        &self.finished
+    }
+
     /// Processes all reports from the slots.
-    pub(super) fn collect(&mut self) {
+    pub(super) fn collect(&mut self, runs: &mut Runs, claims: &mut Claims, session: &Session) {
         let mut reports = std::mem::take(&mut self.reports);
-        self.board.collect(&mut reports);
+        self.cx.board.collect(&mut reports);
         for report in reports.drain(..) {
-            self.take_in(report);
+            claims.attempt_ended();
+            runs.attempt_ended(&report);
+            self.decide(report, runs, claims, session);
         }
         self.reports = reports;
     }
 
-    fn take_in(&mut self, report: Report) {
-        self.idle.changed();
-        if let Some(round) = &mut self.manual_run {
-            round.ended += 1;
-        }
-        if report.last {
-            self.in_slots -= 1;
-        }
-        let Some(active) = self.in_flight.get_mut(report.run) else {
-            return;
-        };
-        let ended = active.ends(|| self.engine.clock.monotonic());
-        if report.last {
-            active.behind.clear();
-            if let Some(next) = active
-                .next_in_slot
-                .and_then(|next| self.in_flight.get_mut(next))
-            {
-                next.stops_waiting(self.engine.clock.monotonic());
-            }
-        }
-        if let Some(took) = report.took.filter(|_| report.last) {
-            self.in_flight.run_took(report.run, took);
-        }
-        self.forget_overdue(ended.as_ref());
-        self.conclude(report);
-    }
-
     /// Decides what happens to the delivery after its attempt, and queues the resulting write.
-    fn conclude(&mut self, report: Report) {
+    fn decide(&mut self, report: Report, runs: &mut Runs, claims: &mut Claims, session: &Session) {
         let (run, last, claimed) = (report.run, report.last, report.claimed);
-        let Some(active) = self.in_flight.get_mut(run) else {
+        let Some(active) = runs.in_flight.get_mut(run) else {
             return;
         };
         if active.orphaned {
             match report.ending {
                 // Its commit was fenced by the token, so it came before the takeover.
-                Ending::Committed => reports::completed(&self.engine, claimed.info()),
-                _ => reports::lost(&self.engine.observers, claimed.info()),
+                Ending::Committed => reports::completed(&self.cx.engine, claimed.info()),
+                _ => reports::lost(&self.cx.engine.observers, claimed.info()),
             }
             if last {
-                self.end_run(run);
+                self.end_run(run, runs, claims);
             }
             return;
         }
         let judge = Judge {
             spec: &active.spec,
-            uncharged: &self.shared.uncharged,
-            chance: &self.engine.chance,
-            now: &|| self.engine.now(),
-            monotonic: &|| self.engine.clock.monotonic(),
+            uncharged: &self.cx.shared.uncharged,
+            chance: &self.cx.engine.chance,
+            now: &|| self.cx.engine.now(),
+            monotonic: &|| self.cx.monotonic(),
         };
         let decision = judge.decide(&claimed, report.ending);
-        note_health(&self.engine, &active.spec, &claimed, &decision);
+        note_health(&self.cx.engine, &active.spec, &claimed, &decision);
         let is_chained = active.spec.is_chained();
         match decision {
             Decision::Complete | Decision::Confirm => {
                 let more = !active.rest.is_empty() || !last;
                 // A strict run goes no further once the dispatcher stops.
-                let part = if more && (self.claiming || is_chained) {
+                let part = if more && (self.cx.board.is_claiming() || is_chained) {
                     RunPart::Continues
                 } else {
                     RunPart::Last
@@ -92,39 +98,49 @@ impl DispatchLoop {
                     waits: (!is_chained).then_some(run),
                     repeated: matches!(decision, Decision::Confirm),
                 };
-                self.completions
-                    .add(completion, || self.engine.clock.monotonic());
+                self.completions.add(completion, || self.cx.monotonic());
             }
             Decision::Completed => {
-                reports::completed(&self.engine, claimed.info());
-                self.transactions.succeeded();
+                reports::completed(&self.cx.engine, claimed.info());
+                claims.transaction_committed();
                 self.finished.push(claimed.lease);
             }
             Decision::Settle(judgement) => {
                 let behind = report.unstarted.into_iter().chain(active.rest.drain(..));
                 let rest = behind.map(|claimed| claimed.lease).collect();
-                return self.fail(run, claimed, judgement, rest);
+                return self.fail(run, claimed, judgement, rest, claims, session);
             }
         }
         if last && is_chained {
-            self.end_run(run);
+            self.end_run(run, runs, claims);
         }
     }
 
     /// Queues a failure until the store has settled it. `rest` holds the later deliveries of the same run.
-    fn fail(&mut self, run: usize, claimed: Claimed, judgement: Judgement, rest: Vec<Lease>) {
+    fn fail(
+        &mut self,
+        run: usize,
+        claimed: Claimed,
+        judgement: Judgement,
+        rest: Vec<Lease>,
+        claims: &mut Claims,
+        session: &Session,
+    ) {
         let told_lost = matches!(judgement.trouble, Some(Trouble::LeaseLost));
         let is_conflict = matches!(judgement.trouble, Some(Trouble::Conflict));
         let (mut rate_limit, mut left_to) = (None, None);
         match judgement.trouble {
             Some(Trouble::RateLimited(limit)) => {
-                self.board.rate_limits.lock().add(&limit);
-                rate_limit = self.stores_rate_limits.then_some(limit);
+                self.cx.board.rate_limits.lock().add(&limit);
+                rate_limit = self.cx.stores_rate_limits.then_some(limit);
             }
-            Some(Trouble::LeaseLost) => reports::lost(&self.engine.observers, claimed.info()),
-            Some(Trouble::NoTransaction(error)) => self.no_transaction(&claimed, error),
+            Some(Trouble::LeaseLost) => reports::lost(&self.cx.engine.observers, claimed.info()),
+            Some(Trouble::NoTransaction(error)) => {
+                reports::no_transaction(&self.cx.engine, claimed.info(), &error);
+                claims.no_transaction(&claimed.lease, error, session.max_backoff());
+            }
             Some(Trouble::Declined(successor)) => {
-                self.decline(&claimed.lease);
+                claims.decline(&claimed.lease);
                 left_to = Some(successor);
             }
             Some(Trouble::Conflict) | None => {}
@@ -148,20 +164,10 @@ impl DispatchLoop {
         });
     }
 
-    /// Handles a handler that could not run because the store could not open its transaction. The dispatcher's own
-    /// statements may still succeed, so completions continue. Claims for transactional handlers back off until a transaction commits.
-    fn no_transaction(&mut self, claimed: &Claimed, error: crate::Error) {
-        reports::no_transaction(&self.engine, claimed.info(), &error);
-        if let Some(round) = &mut self.manual_run {
-            round.fault = Some(error);
-        }
-        if self.engine.transactions.has_failed() {
-            self.decline(&claimed.lease);
-        }
-        let (now, longest) = (self.engine.clock.monotonic(), self.max_backoff());
-        if let Some(until) = self.transactions.failed(now, longest) {
-            self.timer.wake_at(until);
-        }
+    fn end_run(&mut self, run: usize, runs: &mut Runs, claims: &mut Claims) {
+        runs.end(run, &mut self.failures, |ended, runs| {
+            claims.run_ended(run, ended, runs)
+        });
     }
 }
 

@@ -19,8 +19,9 @@
 
 use std::time::Duration;
 
-use super::DispatchLoop;
-use crate::store::{Run, Verdict};
+use super::Runs;
+use crate::dispatch::failures::Failures;
+use crate::store::{HandlerSlots, Run, Verdict};
 
 const MAX_WAIT: Duration = Duration::from_millis(200);
 /// A run that was given to the slots this long ago has been running for at least [`MAX_WAIT`].
@@ -32,7 +33,7 @@ pub(super) fn is_fresh(run: &Run) -> bool {
     first.is_some_and(|first| first.lease.token.claims == 0)
 }
 
-impl DispatchLoop {
+impl Runs {
     /// Whether a claimed run of this handler may have to wait for a slot.
     pub(super) fn may_wait(&self, handler: usize) -> bool {
         self.in_flight.claimed_ahead(handler)
@@ -40,7 +41,7 @@ impl DispatchLoop {
     }
 
     /// Stops claiming ahead for handlers that have a hanging run.
-    pub(super) fn notice_hanging(&mut self, now: Duration) {
+    pub(crate) fn notice_hanging(&mut self, now: Duration) {
         if let Some(before) = now.checked_sub(HANGS_AFTER) {
             self.in_flight.slow_down_if_begun(before);
         }
@@ -48,33 +49,37 @@ impl DispatchLoop {
 
     /// When the oldest waiting run must be released.
     pub(super) fn waiting_deadline(&self) -> Duration {
-        let queue = &self.board.queue;
+        let queue = &self.cx.board.queue;
         let oldest = self.in_flight.has_light().then(|| queue.oldest()).flatten();
         oldest.map_or(Duration::MAX, |since| since + MAX_WAIT)
     }
 
     /// Releases the runs that have waited too long, so that other workers can take them.
-    pub(super) fn release_waiting(&mut self, now: Duration) {
+    pub(crate) fn release_waiting(&mut self, now: Duration) {
         if now < self.waiting_deadline() {
             return;
         }
         self.in_flight.slow_down_if_begun(now);
-        for work in self.board.queue.remove_all() {
-            self.board.report_unstarted(work);
+        for work in self.cx.board.queue.remove_all() {
+            self.cx.board.report_unstarted(work);
         }
     }
 
     /// Releases the runs of a claim that may not wait and cannot start.
-    pub(super) fn release_surplus(&mut self, runs: &mut Vec<Run>) {
+    pub(crate) fn release_surplus(
+        &mut self,
+        runs: &mut Vec<Run>,
+        claimable: &[HandlerSlots],
+        failures: &mut Failures,
+    ) {
         let claimed: usize = runs.len();
-        for place in 0..self.claimable.len() {
-            let handler = self.claimable[place].handler.clone();
-            let Some((pace, slots)) = self.in_flight.pace_and_slots(&handler) else {
+        for HandlerSlots { handler, .. } in claimable {
+            let Some((pace, slots)) = self.in_flight.pace_and_slots(handler) else {
                 continue;
             };
             let is_own = |run: &Run| {
                 let first = run.deliveries.first();
-                first.is_some_and(|first| first.lease.handler == handler)
+                first.is_some_and(|first| first.lease.handler == *handler)
             };
             let own = runs.iter().filter(|run| is_own(run));
             let (all, old): (usize, usize) = (
@@ -86,7 +91,7 @@ impl DispatchLoop {
             }
             if old > slots {
                 for run in runs.extract_if(.., |run| is_own(run) && !is_fresh(run)) {
-                    self.give_back(run, Verdict::Release);
+                    self.give_back(run, Verdict::Release, failures);
                 }
             }
         }

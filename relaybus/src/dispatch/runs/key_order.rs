@@ -12,11 +12,10 @@ use std::time::Duration;
 
 use smallvec::SmallVec;
 
-use super::DispatchLoop;
+use super::Runs;
 use super::ahead::is_fresh;
 use crate::attempt::{Member, Standing, held_back, postponed};
-use crate::clock::Timestamp;
-use crate::dispatch::failures::PendingFailure;
+use crate::dispatch::failures::{Failures, PendingFailure};
 use crate::dispatch::in_flight::{ActiveRun, SharedSlot, Subject, bytes_of};
 use crate::dispatch::poison::Suspect;
 use crate::dispatch::work_queue::Work;
@@ -24,10 +23,10 @@ use crate::error::Error;
 use crate::escaped::Escaped;
 use crate::store::{Claimed, Run, Settlement, Verdict};
 
-impl DispatchLoop {
+impl Runs {
     /// Gives claimed runs to the slots. A run is large, so it is emptied in place instead of being moved.
-    pub(super) fn start(&mut self, mut runs: Vec<Run>) {
-        self.join_keys(&mut runs);
+    pub(crate) fn start(&mut self, mut runs: Vec<Run>, failures: &mut Failures) {
+        self.join_keys(&mut runs, failures);
         let mut batched: BTreeMap<usize, Vec<(ActiveRun, &mut Run)>> = BTreeMap::new();
         // Other runs wait for a slot to end, normally that of the suspects' release, because one may crash the process.
         let has_suspect: bool =
@@ -38,7 +37,7 @@ impl DispatchLoop {
                 self.held.push(take(run));
                 continue;
             }
-            let Some(active) = self.admit(run, is_suspect) else {
+            let Some(active) = self.admit(run, is_suspect, failures) else {
                 continue;
             };
             if active.spec.batch.is_some() && !is_suspect {
@@ -49,7 +48,7 @@ impl DispatchLoop {
             } else if let Some(index) = self.start_in_slot(std::iter::once((active, run)))
                 && is_suspect
             {
-                self.poison.runs(index, self.engine.clock.monotonic());
+                self.poison.runs(index, self.cx.monotonic());
             }
         }
         for (handler, runs) in batched {
@@ -58,7 +57,7 @@ impl DispatchLoop {
     }
 
     /// Takes out the delayed deliveries that are not yet in their key's order, and makes them join it.
-    fn join_keys(&mut self, runs: &mut Vec<Run>) {
+    fn join_keys(&mut self, runs: &mut Vec<Run>, failures: &mut Failures) {
         let is_outside = |one: &Claimed| one.lease.key.is_none() && one.event.key.is_some();
         let outside = runs.extract_if(.., |run| run.deliveries.first().is_some_and(is_outside));
         let mut joining = Vec::from_iter(outside.flat_map(|run| run.deliveries));
@@ -66,16 +65,9 @@ impl DispatchLoop {
         for one in joining {
             if let Some(key) = one.event.key.clone() {
                 let deliveries = SmallVec::from([one]);
-                self.give_back(Run { deliveries }, Verdict::Join { key });
+                self.give_back(Run { deliveries }, Verdict::Join { key }, failures);
             }
         }
-    }
-
-    /// Returns a run that cannot start yet to the store, and claims it again at `due_at`.
-    pub(super) fn postpone(&mut self, run: Run, due_at: Timestamp, why: &Error) {
-        self.claim_when_due(&run.deliveries[0].lease.handler, due_at);
-        self.idle.postponed_until = self.idle.postponed_until.max(due_at);
-        self.give_back(run, postponed(due_at, why));
     }
 
     pub(super) fn is_suspect(&self, run: &Run) -> bool {
@@ -90,18 +82,23 @@ impl DispatchLoop {
     }
 
     /// Returns the record of a run that may start now. Any other run is held back or returned to the store.
-    fn admit(&mut self, run: &mut Run, is_suspect: bool) -> Option<ActiveRun> {
+    fn admit(
+        &mut self,
+        run: &mut Run,
+        is_suspect: bool,
+        failures: &mut Failures,
+    ) -> Option<ActiveRun> {
         let first = run.deliveries.first()?;
         let (handler, spec) = self.in_flight.spec(&first.lease.handler)?;
-        if let Some(limit) = self.board.rate_limits.on(first, || self.engine.now()) {
-            let verdict = held_back(first, &limit, self.engine.now());
-            self.give_back(take(run), verdict);
+        if let Some(limit) = self.cx.board.rate_limits.on(first, || self.cx.engine.now()) {
+            let verdict = held_back(first, &limit, self.cx.engine.now());
+            self.give_back(take(run), verdict, failures);
             return None;
         }
         let subject = Subject::of(&first.lease);
         let is_blocked = self.in_flight.blocks(&subject);
         if is_suspect && (is_blocked || !self.poison.is_searching()) {
-            self.run_alone_later(take(run));
+            self.run_alone_later(take(run), failures);
             return None;
         }
         if is_blocked {
@@ -125,8 +122,8 @@ impl DispatchLoop {
         let slots = self.free().min(self.in_flight.free_of(handler)).max(1);
         let deliveries: usize = runs.iter().map(|(_, run)| run.deliveries.len()).sum();
         let is_transactional = runs.iter().any(|(active, _)| active.spec.transactional);
-        if is_transactional && deliveries < size && self.manual_run.is_none() {
-            self.filling.begin(handler, self.engine.clock.monotonic());
+        if is_transactional && deliveries < size && !self.cx.assignment.is_manual {
+            self.filling.begin(handler, self.cx.monotonic());
         }
         let share = size.max(deliveries.div_ceil(slots));
         let mut runs = runs.into_iter().peekable();
@@ -147,7 +144,7 @@ impl DispatchLoop {
         &mut self,
         runs: impl Iterator<Item = (ActiveRun, &'r mut Run)>,
     ) -> Option<usize> {
-        let now = self.engine.clock.monotonic();
+        let now = self.cx.monotonic();
         let mut members: SmallVec<Member, 1> = SmallVec::new();
         let mut slot: Option<SharedSlot> = None;
         for (mut active, Run { deliveries }) in runs {
@@ -177,10 +174,10 @@ impl DispatchLoop {
         let active: &ActiveRun = self.in_flight.get_mut(last)?;
         let (spec, handler, is_light) = (active.spec.clone(), active.handler, active.is_light);
         let since: Duration = active.running.as_ref()?.began;
-        if let Some(budget) = &mut self.rate_budget {
+        if let Some(budget) = &mut self.budget {
             budget.book(members.len(), since);
         }
-        self.board.queue.submit(Work {
+        self.cx.board.queue.submit(Work {
             spec,
             handler,
             members,
@@ -192,74 +189,66 @@ impl DispatchLoop {
         Some(last)
     }
 
-    /// Starts the next delivery of a strict run, now that the previous completion is durable.
-    pub(super) fn go_on(&mut self, run: usize) {
+    /// Starts the next delivery of a strict run, now that the previous completion is durable. Returns `false` if there is
+    /// none, or the dispatcher is shutting down.
+    pub(crate) fn start_next(&mut self, run: usize) -> bool {
         let Some(active) = self.in_flight.get_mut(run) else {
-            return;
+            return false;
         };
-        if active
+        let Some(next) = active
             .rest
-            .front()
-            .is_some_and(|next| self.board.is_paused(&self.engine, next))
-        {
-            return self.break_off(run);
-        }
-        let next = active.rest.pop_front().filter(|_| self.claiming);
-        let Some(next) = next else {
-            return self.end_run(run);
+            .pop_front()
+            .filter(|_| self.cx.board.is_claiming())
+        else {
+            return false;
         };
-        active.begins(std::slice::from_ref(&next), self.engine.clock.monotonic());
+        active.begins(std::slice::from_ref(&next), self.cx.monotonic());
         self.in_slots += 1;
         self.submit(SmallVec::from([Member { run, claimed: next }]));
+        true
     }
 
-    /// Ends a run, which frees its slot and its key.
-    pub(super) fn end_run(&mut self, run: usize) {
+    /// Ends a run, which frees its slot and its key. `notify` is called before the held runs take that slot.
+    pub(crate) fn end(
+        &mut self,
+        run: usize,
+        failures: &mut Failures,
+        notify: impl FnOnce(&ActiveRun, &mut Self),
+    ) {
         let occupied = self.in_flight.occupied();
         let Some(ended) = self.in_flight.remove(run) else {
             return;
         };
-        if self.in_flight.occupied() < occupied {
+        let frees_slot: bool = self.in_flight.occupied() < occupied;
+        if frees_slot {
             self.filling.end(ended.handler);
         }
-        let (slots, now) = (self.in_flight.used_by(ended.handler), || {
-            self.engine.clock.monotonic()
-        });
-        (self.planner.shares).run_ended(ended.handler, slots, ended.began, now);
-        if matches!(ended.subject, Subject::Key(..)) {
-            // The key's next delivery may be in a queue.
-            self.planner.wake(Some(&ended.spec.id));
-        } else {
-            self.planner.reopen(&ended.spec.id);
-        }
-        if self.in_flight.makes_room(&ended) {
-            self.timer.made_room();
-        }
-        if self.poison.ended(run, || self.engine.clock.monotonic()) {
-            // Much may have come meanwhile.
-            self.timer.wake();
-        }
+        notify(&ended, self);
         // The runs of a shared slot unblock their keys together, so that the held runs can share a slot too.
-        if !self.held.is_empty() && (ended.is_light || self.in_flight.occupied() < occupied) {
+        if !self.held.is_empty() && (ended.is_light || frees_slot) {
             let held = std::mem::take(&mut self.held);
-            self.start(held);
+            self.start(held, failures);
         }
     }
 
     /// Releases a suspected poison message, and pauses claiming so that it can run in isolation later.
-    fn run_alone_later(&mut self, run: Run) {
+    fn run_alone_later(&mut self, run: Run, failures: &mut Failures) {
         if let Some(first) = run.deliveries.first() {
-            let now = self.engine.clock.monotonic();
+            let now = self.cx.monotonic();
             // A manual run pauses only its own claims, so the cooldown does not apply.
-            if self.manual_run.is_none()
+            if !self.cx.assignment.is_manual
                 && let Some(wait) = self.poison.rests_for(now)
             {
                 let why = Error::lifecycle(
                     "possible poison message: worker crashes used up this delivery's attempts; it will get one last attempt in isolation, but that attempt is postponed to let other deliveries run first",
                 );
-                return self.give_back(run, postponed(self.engine.now().after(wait), &why));
+                return self.give_back(
+                    run,
+                    postponed(self.cx.engine.now().after(wait), &why),
+                    failures,
+                );
             }
-            let claims: usize = self.assignment.options.claim_limit() + self.line.len();
+            let claims: usize = self.cx.options().claim_limit() + self.in_line();
             if self.poison.wait_for(Suspect::of(first), now, claims) {
                 tracing::warn!(
                     target: "relaybus::dispatch::key_order",
@@ -271,22 +260,11 @@ impl DispatchLoop {
                 );
             }
         }
-        self.give_back(run, Verdict::Release);
-    }
-
-    /// Ends a strict run early, because it was paused or a completion found its delivery gone or owned by another
-    /// session. The rest of the run is released here. Otherwise it would stay claimed, and its key blocked, for as long
-    /// as the session lives.
-    pub(super) fn break_off(&mut self, run: usize) {
-        let active = self.in_flight.get_mut(run);
-        let rest = active.map(|active| std::mem::take(&mut active.rest));
-        self.end_run(run);
-        let deliveries = rest.into_iter().flatten().collect();
-        self.give_back(Run { deliveries }, Verdict::Release);
+        self.give_back(run, Verdict::Release, failures);
     }
 
     /// Returns a claimed run that never started to the store. `verdict` applies to its first delivery.
-    pub(super) fn give_back(&mut self, run: Run, verdict: Verdict) {
+    pub(crate) fn give_back(&mut self, run: Run, verdict: Verdict, failures: &mut Failures) {
         let mut deliveries = run.deliveries.into_iter();
         let Some(first) = deliveries.next() else {
             return;
@@ -298,7 +276,7 @@ impl DispatchLoop {
         let run = self.in_flight.add(ActiveRun::new(spec, handler, subject));
         let mut settlement = Settlement::new(first.lease, verdict);
         settlement.rest = deliveries.map(|claimed| claimed.lease).collect();
-        self.failures.add(PendingFailure {
+        failures.add(PendingFailure {
             settlement,
             run,
             event: first.event,

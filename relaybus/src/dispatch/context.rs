@@ -1,0 +1,33 @@
+//! The values that every part of one dispatcher may use.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio_util::sync::CancellationToken;
+
+use super::slots::Board;
+use super::{Assignment, Shared};
+use crate::engine::{DispatcherOptions, Engine, Wake};
+
+/// The dispatcher's settings, and its handles to the bus and the slots. No field is replaced while the dispatcher lives.
+pub(super) struct Context {
+    pub(super) engine: Arc<Engine>,
+    pub(super) shared: Arc<Shared>,
+    pub(super) assignment: Arc<Assignment>,
+    pub(super) board: Arc<Board>,
+    pub(super) wake: Wake,
+    /// Whether the store keeps rate limits.
+    pub(super) stores_rate_limits: bool,
+    /// Cancelled when a shutdown has waited long enough for the handlers.
+    pub(super) stop_now: CancellationToken,
+}
+
+impl Context {
+    pub(super) fn options(&self) -> &DispatcherOptions {
+        &self.assignment.options
+    }
+
+    pub(super) fn monotonic(&self) -> Duration {
+        self.engine.clock.monotonic()
+    }
+}
