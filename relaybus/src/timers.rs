@@ -22,7 +22,7 @@
 
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
-use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::Duration;
 
 use tokio::sync::Mutex;
@@ -52,7 +52,11 @@ type Place = (Timestamp, String);
 
 /// The passes of one bus. They run one at a time, so that `drain` does not return while the bus itself is firing.
 #[derive(Default)]
-pub(crate) struct Timers(Mutex<Memory>);
+pub(crate) struct Timers {
+    memory: Mutex<Memory>,
+    /// Whether the latest pass failed, or left a timer that cannot fire.
+    fails: AtomicBool,
+}
 
 /// What earlier passes have found.
 #[derive(Default)]
@@ -75,7 +79,7 @@ impl Timers {
             }
             has_failed = result.is_err();
             let fails = has_failed || self.check().await.is_err();
-            engine.timers_fail.store(fails, Relaxed);
+            self.fails.store(fails, Relaxed);
             engine
                 .clock
                 .sleep(engine.options.dispatcher.poll_interval)
@@ -83,9 +87,13 @@ impl Timers {
         }
     }
 
+    pub(crate) fn are_failing(&self) -> bool {
+        self.fails.load(Relaxed)
+    }
+
     /// Fails if the latest pass has left a timer that cannot fire.
     pub(crate) async fn check(&self) -> Result {
-        let memory = self.0.lock().await;
+        let memory = self.memory.lock().await;
         let Some(name) = memory.logged.keys().min().map(Escaped) else {
             return Ok(());
         };
@@ -99,7 +107,7 @@ impl Timers {
         engine: &Engine,
         manual: Option<&(dyn Fn() -> Result + Sync)>,
     ) -> Result {
-        let memory: &mut Memory = &mut *self.0.lock().await;
+        let memory: &mut Memory = &mut *self.memory.lock().await;
         let (now, mut may_leave) = (engine.asked_now().await?, manual.is_none());
         let mut pass = Pass {
             engine,

@@ -6,6 +6,7 @@ use std::sync::{Arc, Mutex};
 use tokio::sync::{Notify, watch};
 
 use super::announcer::Announcer;
+use super::purger::Purger;
 use super::reporter::Reporter;
 use super::stop::{StopResult, Times};
 use super::supervise::{Dispatcher, Tasks};
@@ -27,6 +28,7 @@ use crate::transport::Inbox;
 /// The life of a bus, and what it starts with.
 pub(crate) struct Lifecycle {
     pub(super) timers: Arc<Timers>,
+    pub(super) purger: Arc<Purger>,
     pub(super) engine: Arc<Engine>,
     /// The roles and modules that the boot checks.
     declarations: Declarations,
@@ -82,6 +84,7 @@ impl Lifecycle {
     ) -> Self {
         Self {
             timers: Arc::default(),
+            purger: Purger::new(engine.clone()),
             manual: worker::Manual::of(&engine),
             announcer: Announcer::of(&engine),
             engine,
@@ -221,7 +224,7 @@ impl Lifecycle {
     pub(super) async fn prepare_manual_run(&self, is_one_batch: bool) -> Result<()> {
         let is_idle: bool = matches!(*lock(&self.state), State::Idle);
         if is_idle {
-            Box::pin(self.engine.record_retention_once()).await;
+            Box::pin(self.purger.record_retention_once()).await;
         }
         let has_subscribed: bool = !is_idle && worker::subscribes_at_start(&self.engine);
         match &self.manual {
@@ -246,7 +249,7 @@ impl Lifecycle {
         engine.asked_now().await?;
         engine.reload_subscriptions().await?;
         self.warn().await;
-        let first_purge = Box::pin(engine.announce_retention()).await;
+        let first_purge = Box::pin(self.purger.announce_retention()).await;
         let store = engine.store.subscriptions();
         let handlers = Vec::from_iter(engine.handlers.by_id.keys().cloned());
         // The first publish or session repeats this, and reports the error.
@@ -289,12 +292,7 @@ impl Lifecycle {
                 |one| Dispatcher::start(engine, self.states(), self.dispatchers.clone(), one);
             dispatchers.extend(Assignment::of_a_bus(engine).map(start));
         }
-        background::start(engine, &self.dispatchers, first_purge, &mut tasks);
-        if engine.store.backend().capabilities().timers {
-            let timers: Arc<Timers> = self.timers.clone();
-            let run = move |engine| timers.clone().run(engine);
-            tasks.spawn("timer task", Stage::Timers, run);
-        }
+        background::start(self, first_purge, &mut tasks);
         Ok(Running {
             reporting: reporter.map(|reporter| background::Reporting::start(engine, reporter)),
             dispatchers,

@@ -12,7 +12,6 @@ use std::time::Duration;
 
 use futures_util::future::{join, join_all};
 
-use super::background::erase_finished;
 use super::lifecycle::{Lifecycle, Running, State};
 use super::supervise::Dispatcher;
 use crate::dispatch::{ManualRuns, Phase};
@@ -155,7 +154,7 @@ impl Stop {
             engine.timeout(limit, reporting.stop()).await;
         }
         if engine.erases_payloads() || engine.finished_events.erasers.load(Relaxed) > 0 {
-            let erased = engine.timeout(left() / 2, erase_finished(engine));
+            let erased = engine.timeout(left() / 2, lifecycle.purger.erase_finished());
             ended_by(&lifecycle, erased, |times| times.deadline).await;
         }
         let closed = close(&lifecycle).await;

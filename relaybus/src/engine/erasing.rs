@@ -1,4 +1,4 @@
-//! Erases the payloads of finished events, if the retention option `payloads` asks for it.
+//! Collects finished events, so that `bus::purger` can erase their payloads if the retention option `payloads` asks for it.
 //!
 //! Each bus collects the events whose deliveries it has finished, and erases them in batches. The store skips an event
 //! that has other unfinished deliveries; the bus that finishes the last one erases it. The regular purge walks over all
@@ -11,21 +11,16 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use tokio::sync::Notify;
 
-use super::{Engine, Records, Retention};
-use crate::error::Result;
+use super::{Engine, RetainPayloads};
 use crate::event::EventId;
 use crate::handler_id::HandlerId;
 use crate::panics::lock;
-use crate::store::{DeliveryId, EraseRequest};
-use crate::subscriptions::announce::TIMEOUT;
-use crate::subscriptions::catch_up::catch_up;
+use crate::store::DeliveryId;
 
 /// The number of collected events at which they are erased early.
 const BATCH: usize = 10_000;
 /// If erasing falls this far behind, further events are left to the purge, so that memory stays bounded.
 const MAX_COLLECTED: usize = 10 * BATCH;
-/// The number of events in one store call.
-const CALL: usize = 2_000;
 
 /// The events of which this bus has finished a delivery since it last erased payloads.
 #[derive(Debug, Default)]
@@ -42,6 +37,10 @@ impl FinishedEvents {
     /// Waits until a whole batch has been collected, or a watched delivery has finished.
     pub(crate) async fn full(&self) {
         self.full.notified().await;
+    }
+
+    pub(crate) fn take(&self) -> Vec<EventId> {
+        std::mem::take(&mut *lock(&self.ids))
     }
 
     pub(crate) fn watch(&self, id: &DeliveryId) {
@@ -73,51 +72,9 @@ impl Engine {
         }
     }
 
-    /// Erases the collected events.
-    pub(crate) async fn erase_finished(&self) -> Result {
-        let events = std::mem::take(&mut *lock(&self.finished_events.ids));
-        if events.is_empty() {
-            return Ok(());
-        }
-        let records: Records = Records::read(self.store.state()).await?;
-        let retention = records.applied_to(self.options.retention.settings());
-        if !retention.erases() {
-            return Ok(());
-        }
-        self.erase(&events, retention).await
-    }
-
-    /// Erases every finished event in the store.
-    pub(crate) async fn erase_all(&self, retention: Retention) -> Result {
-        let mut after: Option<String> = None;
-        loop {
-            let page = self
-                .store
-                .retention()
-                .unerased_events(after.as_deref())
-                .await?;
-            self.erase(&page.items, retention).await?;
-            after = page.next;
-            if after.is_none() {
-                return Ok(());
-            }
-        }
-    }
-
-    /// Completes every catch-up, because a new subscription may be owed events that look finished.
-    pub(crate) async fn catch_up(&self) -> Result {
-        Box::pin(catch_up(&self.store, self.clock.as_ref(), Some(TIMEOUT))).await
-    }
-
-    async fn erase(&self, events: &[EventId], retention: Retention) -> Result {
-        if !events.is_empty() {
-            self.catch_up().await?;
-        }
-        for events in events.chunks(CALL) {
-            let mut request = EraseRequest::new(events);
-            request.keeps_dead = !retention.erases_dead();
-            self.store.retention().erase_payloads(&request).await?;
-        }
-        Ok(())
+    /// Whether this bus collects the events that it finishes, in order to erase them.
+    pub(crate) fn erases_payloads(&self) -> bool {
+        let own = self.options.retention.payloads;
+        own.is_some_and(|keep| keep != RetainPayloads::All)
     }
 }

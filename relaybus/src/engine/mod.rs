@@ -20,8 +20,7 @@ mod own_transaction;
 mod payload_keys;
 mod registration;
 mod repeated_warning;
-mod retention;
-mod retention_records;
+pub(crate) mod retention;
 mod sealing;
 mod store_answers;
 mod store_time;
@@ -99,7 +98,6 @@ pub(crate) struct Engine {
     pub(crate) sealer: Option<Box<dyn Sealer>>,
     pub(crate) finished_events: FinishedEvents,
     pub(crate) waiters: Waiters,
-    pub(crate) has_recorded_retention: AtomicBool,
     pub(crate) middleware: Option<Middleware>,
     /// Wakes the dispatchers of the running bus.
     pub(crate) dispatchers: Watchers,
@@ -119,8 +117,6 @@ pub(crate) struct Engine {
     pub(crate) dead_letters: tokio::sync::Notify,
     /// Why recurring events cannot be published, by the name of the schedule.
     pub(crate) schedule_problems: Mutex<BTreeMap<String, String>>,
-    /// Whether the latest pass over the due timers failed, or left a timer that cannot fire.
-    pub(crate) timers_fail: AtomicBool,
     pub(crate) warned_unrouted: Mutex<HashSet<EventType>>,
     pub(crate) warned_received: Mutex<HashSet<(EventType, &'static str)>>,
     /// Routes, each with a former name that it has sent under the present one.

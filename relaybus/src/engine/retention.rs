@@ -20,7 +20,7 @@ use crate::error::Result;
 use crate::store::{StateKind, StateStore};
 
 /// The name of the record that holds the time of the last purge.
-pub(super) const LAST_PURGE: &str = "";
+pub(crate) const LAST_PURGE: &str = "";
 pub(crate) const DEFAULTS: Retention = Retention([
     Setting::Completed(DEFAULT_RETENTION),
     Setting::Dead(Duration::MAX),
@@ -84,7 +84,7 @@ pub(crate) struct Record {
 #[derive(Debug, Default)]
 pub(crate) struct Records {
     pub(crate) all: Vec<Record>,
-    pub(super) last_purge: Option<Timestamp>,
+    pub(crate) last_purge: Option<Timestamp>,
 }
 
 impl Records {
@@ -113,7 +113,7 @@ impl Records {
 }
 
 /// Also false if `at` is far in the future, because a clock was wrong.
-pub(super) fn is_within(period: Duration, at: Timestamp, now: Timestamp) -> bool {
+pub(crate) fn is_within(period: Duration, at: Timestamp, now: Timestamp) -> bool {
     now.since(at).max(at.since(now)) < period
 }
 

@@ -1,41 +1,39 @@
-//! Writes this bus's retention records, and combines them with those of the other buses. `retention` has the rules.
+//! Writes this bus's retention records, and combines them with those of the other buses. `engine::retention` has the rules.
 
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
-use super::retention::{LAST_PURGE, Record, Records, Retention, Setting, is_within};
-use super::{Engine, RetainPayloads};
+use super::Purger;
 use crate::clock::Timestamp;
+use crate::engine::retention::{LAST_PURGE, Record, Records, Retention, Setting, is_within};
 use crate::error::Result;
 use crate::escaped::Escaped;
 use crate::store::StateKind;
 use crate::store::operate::Existing;
 
-impl Engine {
-    /// Whether this bus collects the events that it finishes, in order to erase them.
-    pub(crate) fn erases_payloads(&self) -> bool {
-        let own = self.options.retention.payloads;
-        own.is_some_and(|keep| keep != RetainPayloads::All)
+impl Purger {
+    pub(super) fn settings(&self) -> impl Iterator<Item = Setting> {
+        self.engine.options.retention.settings()
     }
 
     /// Whether the application has chosen how long this bus keeps events or their payloads.
-    pub(crate) fn limits_events(&self) -> bool {
-        let mut own = self.options.retention.settings();
-        self.erases_payloads() || own.any(|one| matches!(one, Setting::Completed(_)))
+    pub(super) fn limits_events(&self) -> bool {
+        let mut own = self.settings();
+        self.engine.erases_payloads() || own.any(|one| matches!(one, Setting::Completed(_)))
     }
 
     /// Records the settings that the store lacks, and returns the time until the first purge. No error fails `start`,
     /// because a role that only publishes has no access to the records.
     pub(crate) async fn announce_retention(&self) -> Duration {
-        let (now, interval) = (self.now(), self.options.retention.interval);
-        let read: Result<Records> = Records::read(self.store.state()).await;
+        let (now, interval) = (self.engine.now(), self.engine.options.retention.interval);
+        let read: Result<Records> = Records::read(self.engine.store.state()).await;
         self.record_retention(read.as_ref().unwrap_or(&Records::default()))
             .await;
         let Ok(records) = read else {
             return interval;
         };
-        let agreed: Retention = records.applied_to(self.options.retention.settings());
-        for own in self.options.retention.settings() {
+        let agreed: Retention = records.applied_to(self.settings());
+        for own in self.settings() {
             if !agreed.includes(own) {
                 let (setting, longer) = (own.name(), agreed.instead_of(own).name());
                 tracing::warn!(setting = %Escaped(&setting), longer = %Escaped(&longer), "the store has a record of a longer retention, which applies instead: if no service needs it, remove it with `relaybus clear-retention`");
@@ -53,41 +51,36 @@ impl Engine {
 
     /// Records the settings of a bus that has not started, unless an earlier call has.
     pub(crate) async fn record_retention_once(&self) {
-        if !self.has_recorded_retention.load(Relaxed) {
+        if !self.has_recorded.load(Relaxed) {
             self.record_retention(&Records::default()).await;
         }
     }
 
     /// Reads the retention of a purge, and records again what an operator or a restore has removed.
-    pub(crate) async fn retention_of_purge(&self) -> Result<Retention> {
-        let records: Records = Records::read(self.store.state()).await?;
+    pub(super) async fn retention_of_purge(&self) -> Result<Retention> {
+        let records: Records = Records::read(self.engine.store.state()).await?;
         self.record_retention(&records).await;
-        Ok(records.applied_to(self.options.retention.settings()))
+        Ok(records.applied_to(self.settings()))
     }
 
     /// Ignores an error, which only makes the next `start` purge early.
-    pub(crate) async fn record_purge(&self, at: Timestamp) {
-        let store = self.store.state();
-        drop(
-            store
-                .save(StateKind::Retention, LAST_PURGE, &at, Existing::Replace)
-                .await,
-        );
+    pub(super) async fn record_purge(&self, at: Timestamp) {
+        let store = self.engine.store.state();
+        let saved = store.save(StateKind::Retention, LAST_PURGE, &at, Existing::Replace);
+        drop(saved.await);
     }
 
     /// Writes the settings that `records` lacks.
     async fn record_retention(&self, records: &Records) {
         let written = async {
-            for setting in Vec::from_iter(self.options.retention.settings()) {
+            for setting in Vec::from_iter(self.settings()) {
                 if records.all.iter().all(|one| one.setting != setting) {
-                    let (service, renewed_at) =
-                        (self.options.source.to_string(), self.asked_now().await?);
                     let record = Record {
                         setting,
-                        service,
-                        renewed_at,
+                        service: self.engine.options.source.to_string(),
+                        renewed_at: self.engine.asked_now().await?,
                     };
-                    let (store, name) = (self.store.state(), setting.name());
+                    let (store, name) = (self.engine.store.state(), setting.name());
                     store
                         .save(StateKind::Retention, &name, &record, Existing::Replace)
                         .await?;
@@ -96,7 +89,7 @@ impl Engine {
             Result::<()>::Ok(())
         };
         match written.await {
-            Ok(()) => self.has_recorded_retention.store(true, Relaxed),
+            Ok(()) => self.has_recorded.store(true, Relaxed),
             Err(error) => {
                 tracing::warn!(error = %Escaped(&error), "could not record this bus's retention, so other buses may purge earlier: let its role write the reports, or set the retention on a worker instead");
             }
