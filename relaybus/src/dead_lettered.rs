@@ -3,10 +3,8 @@
 use serde::{Deserialize, Serialize};
 
 use crate::clock::Timestamp;
-use crate::error::Result;
-use crate::error_info::ErrorInfo;
-use crate::event::{Event, EventId, EventType, OrderingKey};
-use crate::handler_id::HandlerId;
+use crate::error::{ErrorInfo, Result};
+use crate::event::{Event, EventId, EventType, HandlerId, OrderingKey};
 
 /// Announces that a delivery was dead-lettered, whatever the cause. Consume it to compensate or to alert.
 ///

@@ -30,25 +30,25 @@ pub use crate::catalog::{
     Catalog, Contract, Directly, EventMeta, HandledBy, HandlerResult, InTransaction, Includes,
     MemberOf, Module, SubsetOf,
 };
-pub use crate::context::{HandlerContext, context_without_bus};
 pub use crate::engine::event_of_timer;
-pub use crate::envelope::{Envelope, RawPayload};
 pub use crate::error::{BoxError, Error, Result};
-pub use crate::escaped::Escaped;
+pub use crate::event::envelope::{Envelope, RawPayload};
 pub use crate::event::{Event, EventType, OrderingKey, Priority, Scheduling, apply, validated};
 pub use crate::event::{hashed_type::HashedType, key::key_of};
-pub use crate::on_dead::OnDead;
 pub use crate::publish::EventBatch;
 pub use crate::registry::Backfill;
+pub use crate::registry::context::{HandlerContext, context_without_bus};
 pub use crate::registry::entry::{
     CallFn, ConsumerOptions, Consumers, DecodeFn, EntryGroup, SetTimeout, check,
 };
+pub use crate::registry::on_dead::OnDead;
 pub use crate::registry::output::boxed;
 pub use crate::registry::{
     Consumable, Consumer, Entry, FromDelivery, HandlerList, LentBy, Needs, Order, Parts,
 };
 pub use crate::retry::{Attempts, RetryOverrides};
 pub use crate::store::{Family, IsolationLevel, TypeRef};
+pub use crate::text::escaped::Escaped;
 pub use crate::transport::memory::{InboxMemory, Presence, Witness};
 pub use futures_util::future::BoxFuture;
 #[cfg(feature = "cron")]

@@ -7,8 +7,8 @@
 //! The store holds a sealed payload as a JSON string, and marks the event with the header `relaybus-sealed`. Unsealed
 //! events, including those from before you added the sealer, are handled as usual.
 
-use crate::envelope::Envelope;
 use crate::error::BoxError;
+use crate::event::Envelope;
 
 /// The header that marks a stored event whose payload is sealed.
 pub const SEALED_HEADER: &str = "relaybus-sealed";

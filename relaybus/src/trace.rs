@@ -2,11 +2,8 @@
 
 use std::fmt;
 
-use crate::envelope::{Envelope, RawPayload};
 use crate::error::Error;
-use crate::event::EventType;
-use crate::handler_id::HandlerId;
-use crate::headers::Headers;
+use crate::event::{Envelope, EventType, HandlerId, Headers, RawPayload};
 use crate::panics::guarded_sync;
 
 /// The name of the W3C `traceparent` header.

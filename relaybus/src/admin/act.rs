@@ -15,8 +15,7 @@ use super::records::{ActionRecord, Changes, NOTHING, Progress, Stage, hide_filte
 use super::selection::BATCH;
 use crate::clock::Timestamp;
 use crate::error::{Error, Result};
-use crate::event::OrderingKey;
-use crate::handler_id::HandlerId;
+use crate::event::{HandlerId, OrderingKey};
 use crate::store::operate::{Change, Count, Delivery, Page, Pause, PauseTarget, Record, Step};
 use crate::store::{DeliveryId, DeliveryStatus, PurgeRequest};
 use crate::text::ascii_json;

@@ -6,10 +6,8 @@ use serde::{Deserialize, Serialize};
 
 use super::filters::{Filter, Retries, filter_of, has_message};
 use super::words::shell_word;
-use crate::clock::Timestamp;
-use crate::duration::{in_one_unit, seconds};
-use crate::event::{EventId, EventType, OrderingKey};
-use crate::handler_id::HandlerId;
+use crate::clock::{Timestamp, in_one_unit, seconds};
+use crate::event::{EventId, EventType, HandlerId, OrderingKey};
 use crate::store::operate::{DeadRange, Delivery, ErrorId, PauseTarget};
 use crate::store::{DeliveryId, DeliveryStatus};
 

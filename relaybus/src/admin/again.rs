@@ -3,7 +3,7 @@
 use super::{Admin, Plan, Why};
 use crate::clock::Timestamp;
 use crate::error::{Error, Result};
-use crate::handler_id::HandlerId;
+use crate::event::HandlerId;
 use crate::store::DeliveryId;
 
 impl Admin {

@@ -11,9 +11,8 @@ use super::filters::{filter_of, has_message, is_retry};
 use super::handle::Admin;
 use crate::clock::Timestamp;
 use crate::error::{Error, Result};
-use crate::event::{EventId, EventType, OrderingKey};
-use crate::handler_id::HandlerId;
-use crate::redaction::Secrets;
+use crate::event::redaction::Secrets;
+use crate::event::{EventId, EventType, HandlerId, OrderingKey};
 use crate::store::operate::bodies::{BYTES_AT_ONCE, EVENTS_AT_ONCE, each_event};
 use crate::store::operate::{
     Counting, Delivery, ErrorId, EventSearch, Listing, Page, StoredEvent, pattern_of,

@@ -10,7 +10,7 @@ use super::action::DeadLetters;
 use super::handle::{Admin, answers};
 use crate::clock::Timestamp;
 use crate::error::Result;
-use crate::handler_id::HandlerId;
+use crate::event::HandlerId;
 use crate::reports::VersionMark;
 use crate::store::operate::{Count, DeadGroup, Delivery, ErrorId, Listing, pattern_of};
 

@@ -6,10 +6,9 @@ use std::time::Duration;
 use serde::Serialize;
 
 use super::handle::Admin;
-use crate::clock::Timestamp;
-use crate::duration::seconds;
+use crate::clock::{Timestamp, seconds};
 use crate::error::Result;
-use crate::handler_id::HandlerId;
+use crate::event::HandlerId;
 use crate::reports::{self, Figure, HOUR, INTERVAL, KEPT, MINUTE, VersionMark, floor};
 use crate::store::MAX_PAGE;
 use crate::store::operate::ReportKind;

@@ -4,9 +4,8 @@ use serde::{Deserialize, Serialize};
 
 use super::words::time;
 use crate::clock::Timestamp;
-use crate::event::{EventType, OrderingKey};
-use crate::handler_id::HandlerId;
-use crate::redaction::HIDDEN;
+use crate::event::redaction::HIDDEN;
+use crate::event::{EventType, HandlerId, OrderingKey};
 use crate::store::DeliveryStatus;
 use crate::store::operate::{DeadRange, Delivery, ErrorId};
 

@@ -9,7 +9,7 @@ use super::access::Level;
 use crate::clock::{Clock, SystemClock, Timestamp};
 use crate::engine::Engine;
 use crate::error::Result;
-use crate::redaction::Redaction;
+use crate::event::redaction::Redaction;
 use crate::store::operate::{AdminStore, Counting};
 use crate::store::subscriptions::SubscriptionStore;
 use crate::store::{AnyStore, EventStore};

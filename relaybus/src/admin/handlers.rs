@@ -9,7 +9,7 @@ use super::figures::Figures;
 use super::keys::HeldKey;
 use super::workers::{Worker, claiming, owner};
 use crate::clock::Timestamp;
-use crate::handler_id::HandlerId;
+use crate::event::HandlerId;
 use crate::reports::{Figure, HandlerPolicy, MINUTE};
 use crate::store::RateLimit;
 use crate::store::operate::{Count, Pause, Queue};

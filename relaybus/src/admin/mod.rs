@@ -89,8 +89,8 @@ pub use timers::Timer;
 pub use why::Why;
 pub use workers::{Worker, WorkerState};
 
-pub use crate::handler_id::HandlerId;
-pub use crate::redaction::HIDDEN;
+pub use crate::event::handler_id::HandlerId;
+pub use crate::event::redaction::HIDDEN;
 pub use crate::reports::{
     Figure, HandlerPolicy, HandlerReport, Histogram, LongRun, RecurringSchedule, VersionMark,
     WorkerReport,

@@ -7,8 +7,7 @@ use super::find::ENOUGH;
 use super::handle::Admin;
 use super::workers::{Worker, most_similar};
 use crate::error::{Error, Result};
-use crate::event::EventId;
-use crate::handler_id::HandlerId;
+use crate::event::{EventId, HandlerId};
 use crate::store::DeliveryId;
 use crate::store::operate::{Located, StoredEvent};
 

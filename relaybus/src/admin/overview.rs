@@ -17,7 +17,7 @@ use super::words::counted;
 use super::workers::{Worker, WorkerState, live_reports};
 use crate::clock::Timestamp;
 use crate::error::Result;
-use crate::handler_id::HandlerId;
+use crate::event::HandlerId;
 use crate::reports::RecurringSchedule;
 use crate::reports::{HOUR, MINUTE};
 use crate::store::operate::{Count, DeadGroup, Queue};

@@ -10,7 +10,7 @@ use super::words::{exactly, number, time};
 use crate::clock::Timestamp;
 use crate::error::{Error, Result};
 use crate::event::EventType;
-use crate::redaction::HIDDEN;
+use crate::event::redaction::HIDDEN;
 use crate::store::operate::{Change, Delivery, Record};
 use crate::store::{DeliveryId, DeliveryStatus, MAX_PAGE};
 

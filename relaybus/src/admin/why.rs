@@ -5,8 +5,7 @@ use serde::Serialize;
 use super::action::{Action, DeadLetters};
 use super::words::{counted, exactly, span, time};
 use crate::clock::Timestamp;
-use crate::event::OrderingKey;
-use crate::handler_id::HandlerId;
+use crate::event::{HandlerId, OrderingKey};
 use crate::store::operate::{Count, Delivery, Pause, PauseTarget};
 use crate::store::{DeliveryId, RateLimit};
 

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use crate::clock::Timestamp;
-pub use crate::redaction::without_passwords;
+pub use crate::event::redaction::without_passwords;
 use crate::store::operate::Count;
 
 /// Formats a number with thousands separators, such as `1,826`.
@@ -72,14 +72,14 @@ pub fn time(at: Timestamp, now: Timestamp) -> String {
     }
 }
 
-pub use crate::escaped::is_deceptive;
+pub use crate::text::escaped::is_deceptive;
 
 /// Escapes untrusted text for display on one line. Each [deceptive](is_deceptive) character is replaced by an
 /// escape sequence such as `\n` or `\u{202e}`.
 #[doc(alias("escape", "sanitize"))]
 #[must_use]
 pub fn printable(text: &str) -> String {
-    crate::escaped::Escaped(text).to_string()
+    crate::text::Escaped(text).to_string()
 }
 
 /// Quotes `text` as a single shell argument that is safe to print and to paste.

@@ -18,11 +18,11 @@ use super::outcome::Ending;
 use super::transactional::is_conflict;
 use super::work::{Progress, Runner};
 use crate::error::{Error, ErrorInfo, Wait};
-use crate::escaped::Escaped;
 use crate::event::Scheduling;
 use crate::observe::log_attempt;
 use crate::panics::guarded_sync;
 use crate::store::{Claimed, LeftSavepoint};
+use crate::text::Escaped;
 
 /// What the end of a call means for its deliveries.
 pub(super) enum Effect {

@@ -7,9 +7,9 @@
 use std::time::Duration;
 
 use super::outcome::{Ending, fault_of};
-use crate::cancel::Cancel;
 use crate::engine::Engine;
 use crate::error::{Error, Result};
+use crate::registry::Cancel;
 use crate::store::{
     AnyTransaction, CommitError, CommitRequest, Completed, CompletionError, EventStore, LeaseState,
     StoreFault,

@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use crate::cancel::CancelSource;
 use crate::error::{Error, ErrorInfo, Steering, Wait, causes};
 use crate::panics::{dropped, guarded_sync};
+use crate::registry::CancelSource;
 use crate::store::{AnyStore, StoreFault};
 
 /// How an attempt ended. `F` describes a failure: it is the error itself inside the slot, and a [`Failure`] summary

@@ -6,10 +6,9 @@ use std::sync::LazyLock;
 
 use super::outcome::Ending;
 use crate::BoxError;
-use crate::error::{Error, ErrorInfo, Wait};
-use crate::error_info::chain;
+use crate::error::{Error, ErrorInfo, Wait, chain};
+use crate::event::redaction::Redaction;
 use crate::panics::guarded_sync;
-use crate::redaction::Redaction;
 use crate::store::Claimed;
 
 static USUAL: LazyLock<Redaction> = LazyLock::new(Redaction::usual);

@@ -17,12 +17,12 @@ use super::guarded::guarded;
 use super::outcome::Ending;
 use super::work::{Progress, Runner};
 use crate::engine::{Kind, RouteTarget};
-use crate::envelope::{DEFAULT_SOURCE, Envelope, SQL_SOURCE};
 use crate::error::Error;
-use crate::escaped::Escaped;
+use crate::event::{DEFAULT_SOURCE, Envelope, SQL_SOURCE};
 use crate::observe::{Interest, TransportSent};
 use crate::panics::lock;
 use crate::store::{Claimed, original_id};
+use crate::text::Escaped;
 use crate::trace::TraceSpan;
 use crate::transport::SendRequest;
 

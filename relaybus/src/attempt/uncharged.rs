@@ -105,7 +105,7 @@ mod tests {
     use super::*;
     use crate::clock::Timestamp;
     use crate::event::EventId;
-    use crate::handler_id::HandlerId;
+    use crate::event::HandlerId;
     use crate::store::LeaseToken;
 
     fn lease(number: usize) -> Lease {

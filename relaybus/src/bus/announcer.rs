@@ -29,10 +29,12 @@ use super::RelayBus;
 use crate::clock::Timestamp;
 use crate::dead_lettered::DeadLettered;
 use crate::engine::Engine;
-use crate::envelope::Envelope;
 use crate::error::{Error, Result};
-use crate::event::{Event, EventId, OrderingKey};
+use crate::event::{Envelope, Event, EventId, OrderingKey};
 use crate::observe::Stage;
+use crate::publish::firing::{
+    PAGE_LOCK_TIMEOUT, PART_LOCK_TIMEOUT, QUEUE_LOCK_TIMEOUT, is_contention,
+};
 use crate::publish::{announcement, announcement_id};
 use crate::reports::MINUTE;
 use crate::store::announced::Announced;
@@ -40,7 +42,6 @@ use crate::store::operate::bodies::{EVENTS_AT_ONCE as PAGE, read_one};
 use crate::store::operate::{Delivery, EventSearch, Existing, Listing};
 use crate::store::timers::begin_for_timers;
 use crate::store::{AppendBatch, EventStore, NewEvent, StateKind, StoreTransaction, is_erased};
-use crate::timers::{PAGE_LOCK_TIMEOUT, PART_LOCK_TIMEOUT, QUEUE_LOCK_TIMEOUT, is_contention};
 
 /// How often the store is checked for deaths in other processes.
 const INTERVAL: Duration = Duration::from_secs(5);

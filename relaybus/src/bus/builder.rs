@@ -10,8 +10,7 @@ use super::closure::Handler;
 use crate::catalog::{
     CatalogOptions, CatalogRole, Contract, Declarations, HandledBy, InTransaction, Module, Routes,
 };
-use crate::clock::Clock;
-use crate::duration::IntoDuration;
+use crate::clock::{Clock, IntoDuration};
 use crate::engine::{
     BusOptions, DEFAULT_SOURCE, DEFAULT_TRANSACTION_TIMEOUT, DispatcherOptions, Given, HandlerCall,
     IdMaker, Middleware, RetentionOptions, Subscription, UnroutedEvents,

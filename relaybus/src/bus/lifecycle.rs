@@ -18,11 +18,11 @@ use crate::engine::{Engine, is_left_out};
 use crate::error::{Error, ErrorInfo, Result};
 use crate::observe::Stage;
 use crate::panics::lock;
+use crate::publish::firing::Timers;
 use crate::registry::States;
 use crate::store::{EventStore, WatchGuard};
 use crate::subscriptions::worker;
 use crate::task::{self, AbortOnDrop};
-use crate::timers::Timers;
 use crate::transport::Inbox;
 
 /// The life of a bus, and what it starts with.

@@ -8,13 +8,15 @@ use futures_util::future::BoxFuture;
 
 use crate::clock::Timestamp;
 use crate::engine::{Appending, Engine, Known, MAX_WARNED_TYPES, implicit_key};
-use crate::envelope::{DEFAULT_SOURCE, Envelope, MAX_RELATED_ID_BYTES, SQL_SOURCE, check_storable};
 use crate::error::{Error, Result};
-use crate::escaped::Escaped;
-use crate::event::{EventId, EventType, OrderingKey};
+use crate::event::{
+    DEFAULT_SOURCE, Envelope, EventId, EventType, MAX_RELATED_ID_BYTES, OrderingKey, SQL_SOURCE,
+    check_storable,
+};
 use crate::observe::{Interest, InvalidMessage, ReceiveFinished};
 use crate::panics::lock;
 use crate::store::{AppendBatch, AppendOutcome, NewEvent};
+use crate::text::Escaped;
 use crate::transport::memory::InboxMemory;
 use crate::transport::{Receive, ReceiveOutcome, Received};
 

@@ -17,9 +17,9 @@ use super::supervise::Dispatcher;
 use crate::dispatch::{ManualRuns, Phase};
 use crate::engine::Engine;
 use crate::error::{Error, Result};
-use crate::escaped::Escaped;
 use crate::observe::{Interest, Stage};
 use crate::task;
+use crate::text::Escaped;
 
 /// The result of a shutdown with [`RelayBus::stop`](crate::RelayBus::stop).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -20,11 +20,11 @@ use tokio_util::sync::CancellationToken;
 use crate::dispatch::{Assignment, DispatchLoop, Phase, Shared};
 use crate::engine::Engine;
 use crate::error::{Error, ErrorInfo};
-use crate::escaped::Escaped;
 use crate::observe::Stage;
 use crate::panics::{lock, panic_text};
 use crate::registry::States;
 use crate::task::{self, AbortOnDrop};
+use crate::text::Escaped;
 
 /// Wait after the first panic, doubled up to the longest.
 const FIRST_WAIT: Duration = Duration::from_secs(1);

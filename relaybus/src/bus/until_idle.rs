@@ -24,7 +24,7 @@ use super::lifecycle::Lifecycle;
 use crate::clock::Timestamp;
 use crate::dispatch::{Assignment, IdleReport, Remaining, is_in_handler_of};
 use crate::error::{Error, Result};
-use crate::handler_id::HandlerId;
+use crate::event::HandlerId;
 use crate::panics::lock;
 use crate::store::operate::{AdminStore, Delivery, Listing};
 use crate::store::{Database, PauseSet, RateLimits};

@@ -6,15 +6,15 @@ use futures_util::future::BoxFuture;
 use tokio::sync::{Notify, mpsc};
 
 use super::RelayBus;
+use crate::clock::IntoDuration;
 use crate::dispatch::is_in_handler_of;
-use crate::duration::IntoDuration;
 use crate::engine::{Engine, Known, Origin, Waiters};
 use crate::error::{Error, Result};
-use crate::escaped::Escaped;
-use crate::handler_id::HandlerId;
+use crate::event::HandlerId;
 use crate::publish::PublishReceipt;
 use crate::store::operate::DeliveryOutcome;
 use crate::store::{Database, DeliveryId, EventStore, transaction_around};
+use crate::text::Escaped;
 
 /// How long a call outlasts its timeout if the store has not answered it yet.
 const FIRST_CHECK_TIMEOUT: Duration = Duration::from_secs(1);

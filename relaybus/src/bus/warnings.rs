@@ -3,10 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::engine::Engine;
-use crate::escaped::Escaped;
-use crate::event::{EventType, TakenType};
-use crate::handler_id::HandlerId;
+use crate::event::{EventType, HandlerId, TakenType};
 use crate::store::operate::Counting;
+use crate::text::Escaped;
 
 pub(super) fn log_start(engine: &Engine) {
     let specs = &engine.handlers.by_id;

@@ -3,9 +3,8 @@
 use super::table::CatalogTable;
 use super::text::reject;
 use super::{Catalog, MemberOf};
-use crate::envelope::{Envelope, RawPayload};
 use crate::error::{Error, Result};
-use crate::event::{Event, same};
+use crate::event::{Envelope, Event, RawPayload, same};
 use crate::publish::EventBatch;
 
 /// Decodes an event of type `E` and wraps it in its variant of the catalog enum `C`. Returns `None` if the envelope

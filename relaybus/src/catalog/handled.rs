@@ -4,11 +4,11 @@ use std::marker::PhantomData;
 
 use super::text::Text;
 use super::{Catalog, EventMeta, MemberOf};
-use crate::context::HandlerContext;
-use crate::envelope::Envelope;
 use crate::error::{BoxError, Result};
-use crate::event::HashedType;
-use crate::registry::{CallFn, ConsumerOptions, Entry, FromDelivery, Needs, Parts, decode_any};
+use crate::event::{Envelope, HashedType};
+use crate::registry::{
+    CallFn, ConsumerOptions, Entry, FromDelivery, HandlerContext, Needs, Parts, decode_any,
+};
 use crate::store::TypeRef;
 
 /// The return type of the handler methods that `#[catalog]` generates, one per event. You can use `?` on any error in

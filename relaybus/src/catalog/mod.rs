@@ -93,8 +93,8 @@ pub use view::{CatalogView, SubsetBatch, SubsetView};
 pub(crate) use wire::declare_wire_types;
 pub use wire::wire_types;
 
-use crate::envelope::{Envelope, RawPayload};
 use crate::error::Result;
+use crate::event::{Envelope, RawPayload};
 use crate::publish::EventBatch;
 use crate::registry::Consumable;
 

@@ -6,7 +6,7 @@ use std::time::Duration;
 use super::{Catalog, CatalogRole, EventMeta, MemberOf, Produce, Role};
 use crate::error::{Error, Result};
 use crate::event::{EventType, HashedType, TakenType};
-use crate::on_dead::OnDead;
+use crate::registry::OnDead;
 use crate::retry::RetryOverrides;
 use crate::transport::{Route, WireType};
 

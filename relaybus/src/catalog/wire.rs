@@ -9,8 +9,8 @@ use std::sync::Arc;
 use super::{Catalog, EventMeta};
 use crate::engine::{Handlers, Subscription};
 use crate::error::{Error, Result};
-use crate::escaped::Escaped;
 use crate::event::EventType;
+use crate::text::Escaped;
 use crate::transport::{ApplyWireTypes, Route, Transport, WireType};
 
 /// Returns the wire names that a catalog declares with `#[wire("..")]`. A wire name replaces the event type in broker

@@ -12,6 +12,7 @@
     reason = "this module is the one place that may read clocks and start timers"
 )]
 
+mod duration;
 pub(crate) mod formats;
 
 use std::fmt;
@@ -22,7 +23,8 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use futures_util::future::BoxFuture;
 
-pub use crate::duration::{IntoDuration, parse_duration};
+pub use duration::{IntoDuration, parse_duration};
+pub(crate) use duration::{in_one_unit, seconds};
 
 /// A point in time: microseconds since the Unix epoch, UTC.
 ///

@@ -7,9 +7,7 @@ use base64::engine::general_purpose::STANDARD;
 
 use super::{Binding, Refusal};
 use crate::clock::Timestamp;
-use crate::envelope::{Envelope, Identity, RawPayload};
-use crate::event::{EventId, EventType, OrderingKey};
-use crate::headers::Headers;
+use crate::event::{Envelope, EventId, EventType, Headers, Identity, OrderingKey, RawPayload};
 use crate::trace::{TRACEPARENT, TRACESTATE};
 
 /// A broker message: the output of encoding an event, and the input for decoding one.

@@ -23,7 +23,6 @@
 //! ```
 
 mod cloud_events;
-pub(crate) mod json;
 mod json_envelope;
 mod message;
 mod plain_json;
@@ -40,9 +39,8 @@ use std::fmt;
 use std::sync::Arc;
 
 use crate::clock::formats;
-use crate::envelope::{Envelope, fault_of};
 use crate::error::{Error, Result};
-use crate::event::EventType;
+use crate::event::{Envelope, EventType, fault_of};
 use crate::transport::WireType;
 
 /// How much of an invalid type name [`Refusal::for_type`] keeps.

@@ -1,12 +1,11 @@
 //! A codec that decodes plain JSON messages without an envelope, and encodes CloudEvents.
 
 use super::cloud_events::{self, CloudEvents};
-use super::json::{Object, Said, said};
 use super::message::{headers_of, non_empty};
 use super::{Binding, Codec, Message, Refusal};
 use crate::clock::Timestamp;
-use crate::envelope::Envelope;
-use crate::event::OrderingKey;
+use crate::event::{Envelope, OrderingKey};
+use crate::text::json::{Object, Said, said};
 
 type Pick = Box<dyn Fn(&Message<'_>) -> Option<String> + Send + Sync>;
 type PickTime = Box<dyn Fn(&Message<'_>) -> Option<Timestamp> + Send + Sync>;

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::engine::DispatcherOptions;
-use crate::envelope::{Envelope, RawPayload};
+use crate::event::{Envelope, RawPayload};
 use crate::observe::AttemptInfo;
 use crate::store::{Completed, RunPart};
 
@@ -139,8 +139,8 @@ impl Completions {
 mod tests {
     use super::*;
     use crate::clock::Timestamp;
+    use crate::event::HandlerId;
     use crate::event::{EventId, EventType};
-    use crate::handler_id::HandlerId;
     use crate::store::{Lease, LeaseToken};
 
     const fn ms(millis: u64) -> Duration {

@@ -22,10 +22,10 @@ use super::session::Session;
 use super::{Context, Phase};
 use crate::clock::Timestamp;
 use crate::engine::HandlerSpec;
-use crate::escaped::Escaped;
-use crate::handler_id::HandlerId;
+use crate::event::HandlerId;
 use crate::observe::Stage;
 use crate::store::operate;
+use crate::text::Escaped;
 
 /// How long the rival with the smallest name waits for the others to withdraw, and how often it checks.
 const WITHDRAWAL_TIMEOUT: Duration = Duration::from_secs(1);

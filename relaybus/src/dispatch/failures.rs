@@ -17,8 +17,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::attempt::Successor;
-use crate::envelope::{Envelope, RawPayload};
 use crate::error::ErrorInfo;
+use crate::event::{Envelope, RawPayload};
 use crate::observe::AttemptInfo;
 use crate::store::{RateLimit, Settlement};
 

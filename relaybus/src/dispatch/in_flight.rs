@@ -8,9 +8,7 @@ use super::assignment::Assignment;
 use super::pace::Pace;
 use super::planner::{Offer, Plan};
 use crate::engine::HandlerSpec;
-use crate::envelope::{Envelope, RawPayload};
-use crate::event::{EventId, OrderingKey};
-use crate::handler_id::HandlerId;
+use crate::event::{Envelope, EventId, HandlerId, OrderingKey, RawPayload};
 use crate::store::{Claimed, Lease, Run};
 
 /// The size of a run's events in bytes.

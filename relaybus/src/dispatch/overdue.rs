@@ -14,9 +14,9 @@ use std::time::Duration;
 
 use super::in_flight::{InFlight, Running};
 use crate::engine::Engine;
-use crate::escaped::Escaped;
 use crate::observe::{AttemptInfo, HandlerOverdue, Interest, log_attempt};
 use crate::panics::lock;
+use crate::text::Escaped;
 
 /// A handler that is still running this long after its timeout must be blocking its thread. Otherwise its future would
 /// have been dropped.

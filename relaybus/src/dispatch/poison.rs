@@ -36,7 +36,7 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 use super::process_dispatchers::Member;
-use crate::handler_id::HandlerId;
+use crate::event::HandlerId;
 use crate::store::Claimed;
 use crate::store::queues::QueueId;
 

@@ -4,13 +4,13 @@ use super::failures::PendingFailure;
 use crate::attempt::Successor;
 use crate::engine::Engine;
 use crate::error::{Error, ErrorInfo};
-use crate::escaped::Escaped;
 use crate::observe::{
     AttemptInfo, DeliveryCompleted, DeliveryDead, Interest, LeaseLost, Observers, RetryScheduled,
     Stage, log_attempt,
 };
 use crate::store::Verdict;
 use crate::store::operate::{DeliveryOutcome, ErrorId};
+use crate::text::Escaped;
 
 const FAILING: &str = "deliveries are failing and will be retried";
 const CONFLICTING: &str = "the handler's transactions keep conflicting and will be retried: \

@@ -26,7 +26,7 @@ use super::runs::Runs;
 use crate::clock::Timestamp;
 use crate::engine::{DispatcherOptions, HandlerSpec};
 use crate::error::{Error, Result};
-use crate::handler_id::HandlerId;
+use crate::event::HandlerId;
 use crate::observe::Stage;
 use crate::reports::session_owner;
 use crate::store::{

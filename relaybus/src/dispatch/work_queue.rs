@@ -9,10 +9,10 @@ use smallvec::SmallVec;
 use tokio::sync::Notify;
 
 use crate::attempt::Member;
-use crate::cancel::Cancel;
 use crate::engine::HandlerSpec;
 use crate::event::Priority;
 use crate::panics::lock;
+use crate::registry::Cancel;
 use crate::store::queues::QueueId;
 
 /// The task of a slot: deliveries of one run, or of several runs of a handler with `batch`.

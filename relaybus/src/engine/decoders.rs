@@ -6,9 +6,8 @@
 use std::collections::{BTreeMap, HashMap};
 
 use super::handlers::{HandlerSpec, Kind};
-use crate::envelope::Envelope;
 use crate::error::{Error, Result};
-use crate::handler_id::HandlerId;
+use crate::event::{Envelope, HandlerId};
 use crate::panics::guarded_sync;
 use crate::registry::{DecodeFn, linked};
 

@@ -12,8 +12,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use tokio::sync::Notify;
 
 use super::{Engine, RetainPayloads};
-use crate::event::EventId;
-use crate::handler_id::HandlerId;
+use crate::event::{EventId, HandlerId};
 use crate::panics::lock;
 use crate::store::DeliveryId;
 

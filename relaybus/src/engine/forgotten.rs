@@ -8,10 +8,9 @@
 
 use super::Engine;
 use crate::error::Error;
-use crate::escaped::Escaped;
-use crate::event::EventType;
-use crate::handler_id::HandlerId;
+use crate::event::{EventType, HandlerId};
 use crate::registry::{Entry, linked};
+use crate::text::Escaped;
 
 /// Whether the builder was told to leave a handler out: by its id, or by the beginning
 /// of it with a `*`.

@@ -13,11 +13,10 @@ use tower::util::BoxCloneSyncService;
 use tower::{Service, ServiceExt, service_fn};
 
 use super::handlers::{HandlerSpec, Kind};
-use crate::context::HandlerContext;
-use crate::envelope::{Envelope, RawPayload};
 use crate::error::{Error, Result};
+use crate::event::{Envelope, RawPayload};
 use crate::panics::{guarded_sync, lock};
-use crate::registry::{Parts, States};
+use crate::registry::{HandlerContext, Parts, States};
 use crate::store::AnyTransaction;
 
 /// The request that `tower` middleware layers receive for one attempt of a handler.

@@ -6,6 +6,7 @@
 mod after_commit;
 mod appending;
 mod batching;
+pub(crate) mod cause;
 mod decoders;
 mod erasing;
 mod forgotten;
@@ -31,7 +32,7 @@ mod transaction_health;
 mod waiters;
 mod wake;
 
-pub use crate::envelope::DEFAULT_SOURCE;
+pub use crate::event::envelope::DEFAULT_SOURCE;
 pub(crate) use appending::Appending;
 pub(crate) use forgotten::{is_left_out, unknown_names};
 pub(crate) use handler_health::HandlerHealth;
@@ -61,15 +62,14 @@ use std::time::Duration;
 
 use crate::clock::{Clock, Timestamp};
 use crate::error::{Error, Result};
-use crate::escaped::Escaped;
-use crate::event::{EventId, EventIds, EventType};
-use crate::handler_id::HandlerId;
+use crate::event::{EventId, EventIds, EventType, HandlerId};
 use crate::observe::{Interest, Observers, PublishFinished, Stage};
 use crate::panics::lock;
 use crate::retry::RetryPolicy;
 use crate::seal::Sealer;
 use crate::store::{AnyStore, Sharer, WakeUp, Watchers};
 use crate::task::Chance;
+use crate::text::Escaped;
 use crate::trace::Tracer;
 use crate::transport::Transport;
 use after_commit::CommitPolls;

@@ -4,7 +4,7 @@ use std::fmt::Debug;
 use std::time::Duration;
 
 use super::retention::Setting;
-use crate::duration::IntoDuration;
+use crate::clock::IntoDuration;
 
 /// The default timeout for `bus.transaction`.
 pub const DEFAULT_TRANSACTION_TIMEOUT: Duration = Duration::from_secs(5);

@@ -3,14 +3,13 @@
 use std::collections::{HashMap, HashSet};
 use std::sync::Mutex;
 
-use crate::envelope::Envelope;
 use crate::error::Result;
-use crate::escaped::Escaped;
 use crate::event::{
-    EventType, OrderingKey, PRIORITY_HEADER, PayloadReader, TENANT_HEADER, TakenType,
+    Envelope, EventType, OrderingKey, PRIORITY_HEADER, PayloadReader, TENANT_HEADER, TakenType,
 };
 use crate::panics::{guarded_sync, lock};
 use crate::registry::linked;
+use crate::text::Escaped;
 
 /// The most event types that a bus warns about. A broker can send any number of them.
 pub(crate) const MAX_WARNED_TYPES: usize = 1_000;

@@ -14,8 +14,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use super::options::{DEFAULT_RETENTION, RetainPayloads};
-use crate::clock::Timestamp;
-use crate::duration::in_one_unit;
+use crate::clock::{Timestamp, in_one_unit};
 use crate::error::Result;
 use crate::store::{StateKind, StateStore};
 

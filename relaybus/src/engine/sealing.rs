@@ -8,9 +8,8 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 
 use super::Engine;
-use crate::envelope::{Envelope, RawPayload, check_storable};
 use crate::error::{BoxError, Error, Result};
-use crate::headers::Headers;
+use crate::event::{Envelope, Headers, RawPayload, check_storable};
 use crate::panics::panic_text;
 use crate::seal::{SEALED_HEADER, is_sealed};
 use crate::store::{Claimed, ERASED_HEADER, is_erased};

@@ -9,11 +9,10 @@ use super::Engine;
 use super::handlers::Handlers;
 use super::takers::{Origin, Takers};
 use crate::error::{Error, Result};
-use crate::escaped::Escaped;
-use crate::event::EventType;
-use crate::handler_id::HandlerId;
+use crate::event::{EventType, HandlerId};
 use crate::store::Watchers;
 use crate::store::subscriptions::{Subscription, Versioned};
+use crate::text::Escaped;
 
 /// The cache. It starts empty, with the version 0.
 #[derive(Debug, Default)]

@@ -3,8 +3,7 @@
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 
-use crate::event::EventType;
-use crate::handler_id::HandlerId;
+use crate::event::{EventType, HandlerId};
 
 /// Where an event comes from. Routes get published events only, so that no event returns to its broker.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -5,11 +5,8 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use crate::clock::Timestamp;
-use crate::envelope::{Envelope, RawPayload};
 use crate::error::{Error, Result};
-use crate::event::{EventId, EventType, OrderingKey};
-use crate::handler_id::HandlerId;
-use crate::headers::Headers;
+use crate::event::{Envelope, EventId, EventType, HandlerId, Headers, OrderingKey, RawPayload};
 use crate::store::NewEvent;
 use crate::text::ascii_json;
 

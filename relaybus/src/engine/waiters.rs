@@ -22,12 +22,12 @@ use tokio::task::JoinHandle;
 use super::Engine;
 use super::repeated_warning::RepeatedWarning;
 use crate::error::Error;
-use crate::escaped::Escaped;
 use crate::event::OrderingKey;
 use crate::observe::AttemptInfo;
 use crate::panics::lock;
 use crate::store::DeliveryId;
 use crate::store::operate::{DeliveryOutcome, MAX_SOUGHT, Sought};
+use crate::text::Escaped;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 

@@ -7,7 +7,7 @@ use std::sync::{Arc, Mutex};
 
 use tokio::sync::Notify;
 
-use crate::handler_id::HandlerId;
+use crate::event::HandlerId;
 use crate::panics::lock;
 
 /// A wake-up that is remembered until it is taken. Cloning shares it.

@@ -3,16 +3,17 @@
 //! A message says what happened and how to fix it. The underlying cause is kept as `source` and is not repeated in the
 //! message. [`Error::code`] and [`Error::is_retryable`] match on every variant, so a new variant has to define both.
 
+pub(crate) mod info;
 mod message;
 mod steering;
 
+pub(crate) use info::chain;
 pub(crate) use message::KeyWait;
 use std::time::Duration;
 
 pub(crate) use self::steering::{Steering, Wait};
-pub(crate) use crate::error_info::ErrorInfo;
-use crate::event::{EventId, EventType};
-use crate::handler_id::HandlerId;
+use crate::event::{EventId, EventType, HandlerId};
+pub(crate) use info::ErrorInfo;
 
 /// A boxed error returned by a handler, a store or a user-supplied closure.
 pub type BoxError = Box<dyn std::error::Error + Send + Sync + 'static>;

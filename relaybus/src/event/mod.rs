@@ -3,21 +3,30 @@
 //! An event is a serde type with a stable name. Use `#[derive(Event)]` to implement [`Event`]. Nothing in this module
 //! performs I/O.
 
+pub(crate) mod envelope;
 mod event_type;
+pub(crate) mod handler_id;
 pub(crate) mod hashed_type;
+mod headers;
 mod id;
 pub(crate) mod key;
 mod new_ids;
 mod payload_reader;
+pub(crate) mod redaction;
 mod scheduling;
 mod taken_types;
 
-pub use crate::envelope::RawPayload;
-pub use crate::headers::Headers;
+pub use envelope::RawPayload;
+pub(crate) use envelope::{
+    DEFAULT_SOURCE, Envelope, Identity, MAX_RELATED_ID_BYTES, RECEIVED_HEADER, SQL_SOURCE,
+    check_storable, fault_of,
+};
 pub use event_type::EventType;
+pub(crate) use handler_id::{HandlerId, ROUTE_PREFIX};
 pub(crate) use hashed_type::HashedType;
 pub(crate) use hashed_type::fnv1a;
 pub(crate) use hashed_type::{RustName, same};
+pub use headers::Headers;
 pub use id::EventId;
 pub(crate) use id::check_name;
 pub use key::{KeyValue, OrderingKey};

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use super::key::KeyValue;
 use crate::error::{Error, Result};
-use crate::headers::Headers;
+use crate::event::Headers;
 
 /// The header that holds an event's [`Priority`].
 pub const PRIORITY_HEADER: &str = "relaybus-priority";

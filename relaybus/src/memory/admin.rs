@@ -6,7 +6,7 @@
 use smallvec::SmallVec;
 
 use super::state::{Delivery, EventRow, Place, State, Status};
-use crate::envelope::Envelope;
+use crate::event::Envelope;
 use crate::store::{
     DeliveryId, DeliveryPage, DeliveryQuery, DeliveryRecord, DeliveryStatus, EventPage, EventQuery,
     MAX_PAGE, PurgeRequest, Purged,

@@ -9,8 +9,7 @@ use smallvec::SmallVec;
 
 use super::state::{EventRow, Place, State};
 use crate::clock::Timestamp;
-use crate::event::EventId;
-use crate::handler_id::HandlerId;
+use crate::event::{EventId, HandlerId};
 use crate::store::{AppendOutcome, ERASED_HEADERS, NewEvent, StoredCopy, lane_of};
 
 impl State {

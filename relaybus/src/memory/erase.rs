@@ -3,8 +3,7 @@
 use std::sync::Arc;
 
 use super::state::{State, Status};
-use crate::envelope::RawPayload;
-use crate::event::{EventId, Headers};
+use crate::event::{EventId, Headers, RawPayload};
 use crate::store::operate::Page;
 use crate::store::{ERASED_HEADERS, ERASED_PAYLOAD, EraseRequest, is_erased};
 

@@ -13,9 +13,7 @@ use smallvec::SmallVec;
 
 use super::due::{Due, DueSet};
 use crate::clock::Timestamp;
-use crate::envelope::{Envelope, RawPayload};
-use crate::event::{EventId, OrderingKey};
-use crate::handler_id::HandlerId;
+use crate::event::{Envelope, EventId, HandlerId, OrderingKey, RawPayload};
 use crate::store::operate::{ErrorId, Failure, Pause, PauseTarget, Record, ReportKind};
 use crate::store::queues::QueueId;
 use crate::store::subscriptions::Subscription;

@@ -24,8 +24,7 @@ use super::timers::StagedTimers;
 use super::{Memory, Shared};
 use crate::clock::Timestamp;
 use crate::error::{Error, Result};
-use crate::event::EventId;
-use crate::handler_id::HandlerId;
+use crate::event::{EventId, HandlerId};
 use crate::store::operate::Delivery;
 use crate::store::timers::unsupported;
 use crate::store::{

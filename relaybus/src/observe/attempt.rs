@@ -2,10 +2,9 @@
 
 use std::fmt;
 
-use crate::envelope::{Envelope, RawPayload};
-use crate::escaped::Escaped;
-use crate::handler_id::HandlerId;
+use crate::event::{Envelope, HandlerId, RawPayload};
 use crate::store::DeliveryId;
+use crate::text::Escaped;
 
 /// Identifies one attempt to handle an event. The bus passes it to observer hooks as part of their reports.
 ///
@@ -82,12 +81,12 @@ macro_rules! log_attempt {
     ($level:ident, $attempt:expr, $($more:tt)+) => {{
         let attempt: $crate::observe::AttemptInfo<'_> = $attempt;
         tracing::$level!(
-            handler = %$crate::escaped::Escaped(&attempt.handler),
-            event_type = %$crate::escaped::Escaped(&attempt.event.event_type),
-            event_id = %$crate::escaped::Escaped(&attempt.event.id),
-            key = attempt.event.key.as_ref().map($crate::escaped::Escaped).map(tracing::field::display),
+            handler = %$crate::text::Escaped(&attempt.handler),
+            event_type = %$crate::text::Escaped(&attempt.event.event_type),
+            event_id = %$crate::text::Escaped(&attempt.event.id),
+            key = attempt.event.key.as_ref().map($crate::text::Escaped).map(tracing::field::display),
             attempt = attempt.number,
-            correlation_id = %$crate::escaped::Escaped(&attempt.event.correlation_id),
+            correlation_id = %$crate::text::Escaped(&attempt.event.correlation_id),
             trace_id = $crate::trace::logged_id(attempt.event),
             $($more)+
         );

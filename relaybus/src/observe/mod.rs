@@ -8,12 +8,12 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 
 use crate::error::Error;
-use crate::escaped::Escaped;
+use crate::text::Escaped;
 
 mod attempt;
 mod reports;
 
-pub use crate::error_info::ErrorInfo;
+pub use crate::error::info::ErrorInfo;
 pub use attempt::AttemptInfo;
 pub(crate) use attempt::log_attempt;
 pub use reports::{

@@ -5,9 +5,8 @@ use std::time::Duration;
 
 use super::{AttemptInfo, Stage};
 use crate::clock::Timestamp;
-use crate::envelope::{Envelope, RawPayload};
 use crate::error::{Error, ErrorInfo};
-use crate::event::EventType;
+use crate::event::{Envelope, EventType, RawPayload};
 use crate::registry::HandlerId;
 use crate::store::Statistics;
 use crate::store::operate::Queue;

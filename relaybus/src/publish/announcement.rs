@@ -4,9 +4,8 @@ use super::draft::Draft;
 use super::prepare::{PublishSettings, prepare};
 use crate::dead_lettered::DeadLettered;
 use crate::engine::Engine;
-use crate::envelope::Envelope;
 use crate::error::{Error, ErrorInfo, Result};
-use crate::event::{EventId, OrderingKey};
+use crate::event::{Envelope, EventId, OrderingKey};
 use crate::store::operate::Delivery;
 use crate::store::{NewEvent, stable_hash};
 

@@ -2,11 +2,12 @@
 
 use super::prepare::PublishSettings;
 use super::shape::{is_finite, shape_of};
-use crate::envelope::{RawPayload, check_storable, fault_of};
 use crate::error::{Error, Result};
-use crate::escaped::Escaped;
-use crate::event::{Event, EventType, OrderingKey, Scheduling};
+use crate::event::{
+    Event, EventType, OrderingKey, RawPayload, Scheduling, check_storable, fault_of,
+};
 use crate::panics::guarded_sync;
+use crate::text::Escaped;
 
 /// An event that has no id yet: its type, and either its serialized content or the error from producing it.
 #[derive(Debug)]

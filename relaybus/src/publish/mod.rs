@@ -8,6 +8,7 @@ mod announcement;
 mod append;
 mod batch;
 mod draft;
+pub(crate) mod firing;
 mod prepare;
 mod request;
 mod shape;

@@ -4,13 +4,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::draft::{Content, Draft};
-use crate::cause;
 use crate::clock::Timestamp;
 use crate::engine::Engine;
-use crate::envelope::{Envelope, MAX_RELATED_ID_BYTES};
+use crate::engine::cause;
 use crate::error::{Error, Result};
-use crate::event::{EventId, OrderingKey, check_name};
-use crate::headers::Headers;
+use crate::event::{Envelope, EventId, Headers, MAX_RELATED_ID_BYTES, OrderingKey, check_name};
 use crate::store::{AppendBatch, NewEvent};
 use crate::trace::{TRACEPARENT, TRACESTATE};
 

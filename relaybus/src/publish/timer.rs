@@ -1,4 +1,4 @@
-//! Sets and cancels timers. `crate::timers` fires them, and documents the races.
+//! Sets and cancels timers. `crate::publish::firing` fires them, and documents the races.
 
 use super::append::{append, check_routed};
 use super::prepare::PublishSettings;
@@ -6,8 +6,7 @@ use super::target::{Target, elsewhere};
 use crate::clock::Timestamp;
 use crate::engine::{Appending, Engine, TimerBody};
 use crate::error::{Error, Result};
-use crate::event::check_name;
-use crate::handler_id::HandlerId;
+use crate::event::{HandlerId, check_name};
 use crate::store::timers::{TimerFound, TimerWrite, begin_for_timers, unsupported};
 use crate::store::{AppendBatch, EventStore, HandleOf, NewEvent, StoreTransaction};
 

@@ -6,10 +6,10 @@ use std::sync::Arc;
 
 use super::expression::Cron;
 use crate::clock::Timestamp;
-use crate::escaped::Escaped;
 use crate::event::{Event, EventType};
 use crate::publish::Draft;
 use crate::reports::MINUTE;
+use crate::text::Escaped;
 
 /// The most ticks that [`CatchUp::All`] publishes after an outage.
 const MAX_CATCH_UP: usize = 1_000;

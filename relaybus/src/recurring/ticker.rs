@@ -14,13 +14,13 @@ use super::schedule::Recurring;
 use crate::clock::Timestamp;
 use crate::engine::Engine;
 use crate::error::{Error, ErrorInfo, Result};
-use crate::escaped::Escaped;
 use crate::observe::Stage;
 use crate::panics::{guarded_sync, lock};
 use crate::publish::{Draft, Publish, Target};
 use crate::reports::{MINUTE, RecurringSchedule};
 use crate::store::StateKind;
 use crate::store::operate::Existing;
+use crate::text::Escaped;
 
 /// A running bus checks every minute, so a longer gap than this means an outage or a jump of the clock.
 const GAP: Duration = Duration::from_secs(120);

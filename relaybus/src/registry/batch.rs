@@ -3,9 +3,9 @@
 use std::any::Any;
 
 use super::extract::{FromDelivery, Needs, Parts, SameEvent, taken};
-use crate::context::HandlerContext;
-use crate::envelope::Envelope;
 use crate::error::Result;
+use crate::event::Envelope;
+use crate::registry::HandlerContext;
 use crate::store::DeliveryId;
 
 /// The context of a call that takes several events. A batch handler takes it in place of `&HandlerContext`.

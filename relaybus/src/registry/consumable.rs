@@ -2,9 +2,8 @@
 
 use std::any::Any;
 
-use crate::envelope::{Envelope, RawPayload};
 use crate::error::Result;
-use crate::event::{Event, HashedType};
+use crate::event::{Envelope, Event, HashedType, RawPayload};
 
 /// A type that a handler can consume: an event, or a catalog of events. A catalog is an enum of event types. Events are
 /// ordered per handler, so a handler that takes a whole catalog receives events with the same ordering key in order,

@@ -8,9 +8,9 @@ use std::marker::PhantomData;
 use tokio_util::sync::CancellationToken;
 
 use super::state::{State, States};
-use crate::context::HandlerContext;
-use crate::envelope::Envelope;
 use crate::error::{Error, Result};
+use crate::event::Envelope;
+use crate::registry::HandlerContext;
 use crate::store::{AnyTransaction, Family, HandleOf, StoreTransaction, TypeRef};
 
 /// The data from which a handler's arguments are extracted: the event, the context, provided state and the transaction.

@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use crate::duration::seconds;
-use crate::handler_id::HandlerId;
+use crate::clock::seconds;
+use crate::event::HandlerId;
 use crate::store::operate::ErrorId;
 
 /// The number of histogram buckets. The last one ends at 70 minutes and also counts longer durations.

@@ -5,10 +5,8 @@ use std::str::FromStr;
 use std::time::Duration;
 
 use crate::clock::Timestamp;
-use crate::envelope::{Envelope, RawPayload};
 use crate::error::{Error, Result};
-use crate::event::{EventId, EventType, OrderingKey};
-use crate::handler_id::HandlerId;
+use crate::event::{Envelope, EventId, EventType, HandlerId, OrderingKey, RawPayload};
 
 /// The id of a delivery. A delivery is the job of running one handler on one event, so the id names both. Its text form
 /// is `<handler>#<event id>`.

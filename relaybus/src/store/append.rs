@@ -4,10 +4,8 @@ use std::sync::Arc;
 
 use super::operate::bodies::body_bytes;
 use crate::clock::Timestamp;
-use crate::envelope::{Envelope, RawPayload};
 use crate::error::{Error, Result};
-use crate::event::{EventId, EventType, OrderingKey};
-use crate::handler_id::HandlerId;
+use crate::event::{Envelope, EventId, EventType, HandlerId, OrderingKey, RawPayload};
 
 /// A batch of events to store, together with their deliveries.
 #[derive(Clone, Debug)]

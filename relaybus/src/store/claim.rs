@@ -12,8 +12,7 @@ use super::pauses::RateLimit;
 use super::queues::{QueueClaim, QueueEntry, QueueId, QueueSearch};
 use super::settle::{Completed, Settled};
 use crate::clock::Timestamp;
-use crate::envelope::{Envelope, RawPayload};
-use crate::handler_id::HandlerId;
+use crate::event::{Envelope, HandlerId, RawPayload};
 use crate::observe::AttemptInfo;
 
 /// The request for one dispatch cycle (a turn), in which a dispatcher marks successful deliveries as completed, renews

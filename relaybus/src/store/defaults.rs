@@ -11,7 +11,7 @@ use super::admin::{DeliveryId, DeliveryStatus, HandlerBacklog, Requeued, Statist
 use super::operate::{AdminStore, Answer, Change, Delivery, Queue, Step};
 use crate::clock::Timestamp;
 use crate::error::Result;
-use crate::handler_id::HandlerId;
+use crate::event::HandlerId;
 use crate::task::Chance;
 use crate::text::ascii_json;
 

@@ -1,7 +1,6 @@
 //! The request to erase the payloads of finished events, and what an erased event contains.
 
-use crate::envelope::Envelope;
-use crate::event::EventId;
+use crate::event::{Envelope, EventId};
 
 /// The payload of an erased event, as JSON text.
 pub const ERASED_PAYLOAD: &str = r#""erased""#;

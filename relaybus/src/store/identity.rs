@@ -20,10 +20,9 @@ use std::collections::HashMap;
 use super::append::{AppendBatch, NewEvent};
 use super::lease::stable_hash;
 use crate::clock::Timestamp;
-use crate::envelope::{DEFAULT_SOURCE, Envelope, Identity};
 use crate::error::{Error, Result};
-use crate::escaped::Escaped;
-use crate::event::{EventId, EventType};
+use crate::event::{DEFAULT_SOURCE, Envelope, EventId, EventType, Identity};
+use crate::text::Escaped;
 
 /// The header that holds the original id of an event that is stored under an alias.
 pub const ORIGINAL_ID: &str = "relaybus-original-id";

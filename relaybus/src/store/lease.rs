@@ -24,8 +24,7 @@ use super::alarm::LeaseAlarm;
 use super::session_waker::SessionWaker;
 use super::settle::Verdict;
 use crate::clock::Timestamp;
-use crate::event::{EventId, OrderingKey};
-use crate::handler_id::HandlerId;
+use crate::event::{EventId, HandlerId, OrderingKey};
 
 /// The parameters with which a dispatcher registers itself in the store. The registration is called a session, and the
 /// dispatcher claims deliveries under it.

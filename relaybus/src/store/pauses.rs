@@ -8,8 +8,7 @@ use serde::Serialize;
 
 use super::operate::PauseTarget;
 use crate::clock::Timestamp;
-use crate::event::OrderingKey;
-use crate::handler_id::HandlerId;
+use crate::event::{HandlerId, OrderingKey};
 
 /// The paused handlers and keys, as they were last read from the store.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

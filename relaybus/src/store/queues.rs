@@ -28,8 +28,7 @@
 use std::sync::Arc;
 
 use crate::clock::Timestamp;
-use crate::event::{Headers, Priority, Scheduling};
-use crate::handler_id::HandlerId;
+use crate::event::{HandlerId, Headers, Priority, Scheduling};
 
 /// The maximum number of results of one [`QueueSearch`].
 pub const SEARCH_STEP: usize = 256;

@@ -4,7 +4,7 @@ use std::fmt;
 use std::sync::Arc;
 
 use super::WakeUp;
-use crate::handler_id::HandlerId;
+use crate::event::HandlerId;
 
 /// Wakes the dispatcher of one session, and names the handler that may have due deliveries.
 ///

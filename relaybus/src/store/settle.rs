@@ -77,7 +77,7 @@ pub enum Verdict {
     Reschedule {
         /// When the retry becomes due.
         due_at: Timestamp,
-        /// The failure, as the JSON text of an [`crate::error_info::ErrorInfo`].
+        /// The failure, as the JSON text of an [`crate::error::ErrorInfo`].
         error: String,
     },
     /// The attempt is repeated at `due_at`, because of a database error or because the handler asked for it. It does
@@ -85,14 +85,14 @@ pub enum Verdict {
     Postpone {
         /// When the repeated attempt becomes due.
         due_at: Timestamp,
-        /// The failure, as the JSON text of an [`crate::error_info::ErrorInfo`].
+        /// The failure, as the JSON text of an [`crate::error::ErrorInfo`].
         error: String,
     },
     /// Dead-letters the delivery, because it failed permanently. Later deliveries with the same key are unblocked,
     /// unless the handler is listed in [`SessionRequest::parking`](super::SessionRequest::parking).
     #[doc(alias = "dead-letter", alias = "dlq")]
     Bury {
-        /// The failure, as the JSON text of an [`crate::error_info::ErrorInfo`].
+        /// The failure, as the JSON text of an [`crate::error::ErrorInfo`].
         error: String,
         /// Whether to count an attempt. This is `true` if the handler ran.
         charge: bool,

@@ -24,10 +24,7 @@ use serde::Serialize;
 use super::operate::{Answer, Page};
 use super::subscription_details::Details;
 use crate::clock::Timestamp;
-use crate::envelope::RECEIVED_HEADER;
-use crate::event::{EventId, EventType};
-use crate::handler_id::HandlerId;
-use crate::headers::Headers;
+use crate::event::{EventId, EventType, HandlerId, Headers, RECEIVED_HEADER};
 
 /// The operations that a store needs for durable subscriptions and backfills. See the
 /// [module documentation](self) for the protocol. Every operation is safe to repeat. Any release may change this trait.

@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use crate::clock::Clock;
 use crate::error::{Error, Result};
-use crate::escaped::Escaped;
 use crate::store::subscriptions::{Decision, Subscription, SubscriptionStore};
+use crate::text::Escaped;
 
 /// How long a caller that cannot wait indefinitely waits for open transactions.
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(30);

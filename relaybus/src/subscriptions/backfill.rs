@@ -31,8 +31,7 @@ use crate::admin::{Action, Actor, Admin, Plan};
 use crate::clock::Timestamp;
 use crate::engine::{DEFAULT_POLL_INTERVAL, Records};
 use crate::error::{Error, Result};
-use crate::event::EventId;
-use crate::handler_id::HandlerId;
+use crate::event::{EventId, HandlerId};
 use crate::reports::INTERVAL;
 use crate::store::operate::bodies::each_event;
 use crate::store::operate::{Change, Count, EventSearch, Pause, PauseTarget, Record};
@@ -78,7 +77,7 @@ impl Admin {
         plan.count = None;
         let now = plan.at;
         let history: String = self.history(now).await?;
-        tracing::info!(handler = %crate::escaped::Escaped(&handler), history = %crate::escaped::Escaped(&history), "a backfill begins");
+        tracing::info!(handler = %crate::text::Escaped(&handler), history = %crate::text::Escaped(&history), "a backfill begins");
         let mut progress = Progress::new(
             plan,
             worker,
@@ -116,7 +115,7 @@ impl Admin {
                 let done = self
                     .continue_action(record.number, &Actor::new(worker))
                     .await?;
-                tracing::info!(handler = %crate::escaped::Escaped(&handler), outcome = done.outcome, "the backfill has finished");
+                tracing::info!(handler = %crate::text::Escaped(&handler), outcome = done.outcome, "the backfill has finished");
             }
         }
         Ok(())

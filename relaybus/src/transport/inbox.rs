@@ -9,9 +9,8 @@ use std::sync::Arc;
 use futures_util::future::BoxFuture;
 
 use super::memory::InboxMemory;
-use crate::envelope::Envelope;
 use crate::error::Result;
-use crate::event::EventType;
+use crate::event::{Envelope, EventType};
 
 /// Stores and deduplicates the events that a transport receives from a broker. Cloning is cheap.
 #[derive(Clone, Debug)]

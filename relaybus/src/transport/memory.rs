@@ -6,9 +6,8 @@ use futures_util::future::BoxFuture;
 use serde_json::Value;
 
 use crate::clock::Timestamp;
-use crate::envelope::Envelope;
 use crate::error::Result;
-use crate::event::EventId;
+use crate::event::{Envelope, EventId};
 use crate::store::NewEvent;
 
 /// The positions that transports record in the inbox's store, and lookups of received events.

@@ -15,7 +15,7 @@ mod request;
 mod route;
 mod wire_type;
 
-pub(crate) use crate::handler_id::ROUTE_PREFIX;
+pub(crate) use crate::event::handler_id::ROUTE_PREFIX;
 pub use inbox::{Inbox, Receive, ReceiveOutcome, Received};
 pub use request::{Progress, SendRequest};
 pub use route::{DEFAULT_ROUTE_TIMEOUT, Route};

@@ -2,7 +2,7 @@
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use crate::envelope::Envelope;
+use crate::event::Envelope;
 
 /// Events to be sent to one destination.
 #[derive(Clone, Copy, Debug)]

@@ -4,9 +4,8 @@ use std::time::Duration;
 
 use super::wire_type::WireType;
 use crate::error::Result;
-use crate::event::{Event, EventType, HashedType, TakenType, TakenTypes};
-use crate::handler_id::{HandlerId, ROUTE_PREFIX};
-use crate::on_dead::OnDead;
+use crate::event::{Event, EventType, HandlerId, HashedType, ROUTE_PREFIX, TakenType, TakenTypes};
+use crate::registry::OnDead;
 use crate::retry::{RetryOverrides, RetryPolicy};
 
 /// The default for [`Route::timeout`].

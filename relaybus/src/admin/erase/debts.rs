@@ -3,10 +3,8 @@
 use crate::admin::handle::Admin;
 use crate::admin::records::Progress;
 use crate::clock::Timestamp;
-use crate::envelope::RECEIVED_HEADER;
 use crate::error::Result;
-use crate::event::EventType;
-use crate::handler_id::HandlerId;
+use crate::event::{EventType, HandlerId, RECEIVED_HEADER};
 use crate::store::is_erased;
 use crate::store::operate::StoredEvent;
 use crate::store::subscription_details::{Left, Mark, Waiting};

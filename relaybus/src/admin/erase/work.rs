@@ -9,8 +9,7 @@ use crate::admin::plan::Plan;
 use crate::admin::words::{counted, exactly, number};
 use crate::dead_lettered::DeadLettered;
 use crate::error::Result;
-use crate::event::{Event, EventType};
-use crate::handler_id::HandlerId;
+use crate::event::{Event, EventType, HandlerId};
 use crate::store::operate::Count;
 use crate::store::{DeliveryId, DeliveryStatus, is_erased};
 

@@ -10,7 +10,7 @@ use crate::admin::records::ActionRecord;
 use crate::admin::words::time;
 use crate::clock::Timestamp;
 use crate::error::Result;
-use crate::handler_id::HandlerId;
+use crate::event::HandlerId;
 use crate::reports::MINUTE;
 use crate::store::operate::{Pause, Queue};
 

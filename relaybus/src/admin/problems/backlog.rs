@@ -10,7 +10,7 @@ use crate::admin::words::{counted, number, rough_span};
 use crate::admin::workers::live_reports;
 use crate::clock::Timestamp;
 use crate::error::Result;
-use crate::handler_id::HandlerId;
+use crate::event::HandlerId;
 use crate::reports::{LONG_RUNS, MINUTE};
 use crate::store::operate::{Count, Queue};
 

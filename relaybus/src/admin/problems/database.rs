@@ -5,9 +5,9 @@ use crate::admin::handle::Admin;
 use crate::admin::workers::{Worker, live_reports};
 use crate::clock::Timestamp;
 use crate::error::{Error, Result};
-use crate::escaped::Escaped;
-use crate::handler_id::HandlerId;
+use crate::event::HandlerId;
 use crate::store::operate::{DatabaseProblem, Waiters};
+use crate::text::Escaped;
 
 impl Admin {
     pub(super) async fn database(

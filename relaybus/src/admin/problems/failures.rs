@@ -16,7 +16,7 @@ use crate::admin::why::failed_times;
 use crate::admin::words::{counted, number, rough_span, span};
 use crate::clock::Timestamp;
 use crate::error::Result;
-use crate::handler_id::HandlerId;
+use crate::event::HandlerId;
 use crate::reports::MINUTE;
 use crate::store::DeliveryStatus;
 use crate::store::operate::{Count, DeadGroup, Delivery, Listing, PauseTarget};

@@ -5,7 +5,7 @@ use serde::Serialize;
 use crate::admin::action::Action;
 use crate::admin::deliveries::Deliveries;
 use crate::admin::handlers::{HandlerState, HandlerView};
-use crate::handler_id::HandlerId;
+use crate::event::HandlerId;
 use crate::store::DeliveryId;
 
 /// A problem that needs an operator's attention, with a description and a suggested fix.

@@ -11,8 +11,7 @@ use crate::admin::handlers::{HandlerState, HandlerView, Scene};
 use crate::admin::words::time;
 use crate::admin::workers::{Worker, WorkerState, successor};
 use crate::error::Result;
-use crate::event::EventId;
-use crate::handler_id::HandlerId;
+use crate::event::{EventId, HandlerId};
 use crate::reports::WorkerReport;
 use crate::store::operate::{Delivery, Listing, Queue};
 

@@ -3,7 +3,7 @@
 use super::need::{Need, NeedKind};
 use crate::admin::action::{Action, Command};
 use crate::admin::deliveries::Deliveries;
-use crate::handler_id::HandlerId;
+use crate::event::HandlerId;
 use crate::store::DeliveryId;
 
 /// The cause of a problem. Problems are listed in the order of the variants.

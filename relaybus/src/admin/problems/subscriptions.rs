@@ -10,7 +10,7 @@ use crate::admin::words::{exactly, time};
 use crate::clock::Timestamp;
 use crate::engine::implicit_key;
 use crate::error::Result;
-use crate::handler_id::HandlerId;
+use crate::event::HandlerId;
 use crate::reports::HOUR;
 use crate::store::MAX_PAGE;
 use crate::store::operate::Listing;

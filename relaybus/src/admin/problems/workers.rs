@@ -10,7 +10,7 @@ use crate::admin::handlers::{FAILURES, HandlerView, Scene};
 use crate::admin::words::{number, time};
 use crate::admin::workers::{Worker, WorkerState, unresponsive_owner};
 use crate::error::Result;
-use crate::handler_id::HandlerId;
+use crate::event::HandlerId;
 use crate::reports::{ALWAYS, ByHandler, Figure, MINUTE, floor};
 use crate::store::MAX_PAGE;
 use crate::store::operate::{Report, ReportKind};

@@ -7,9 +7,9 @@ use super::Purger;
 use crate::clock::Timestamp;
 use crate::engine::retention::{LAST_PURGE, Record, Records, Retention, Setting, is_within};
 use crate::error::Result;
-use crate::escaped::Escaped;
 use crate::store::StateKind;
 use crate::store::operate::Existing;
+use crate::text::Escaped;
 
 impl Purger {
     pub(super) fn settings(&self) -> impl Iterator<Item = Setting> {

@@ -6,8 +6,7 @@ use super::source;
 use crate::clock::formats;
 use crate::codec::message::headers_of;
 use crate::codec::{Binding, Message, Refusal};
-use crate::envelope::Envelope;
-use crate::event::OrderingKey;
+use crate::event::{Envelope, OrderingKey};
 
 pub(super) const VERSION: &str = "1.0";
 

@@ -7,7 +7,7 @@ use super::{JSON, NO_DATA, behind, check_is_json, media_type, source, without_pa
 use crate::codec::message::is_brokers;
 use crate::codec::rfc3339;
 use crate::codec::{Binding, Message, Refusal};
-use crate::envelope::Envelope;
+use crate::event::Envelope;
 
 pub(super) const CONTENT_TYPE: &str = "content-type";
 

@@ -11,7 +11,7 @@ mod structured;
 use std::borrow::Cow;
 
 use super::{Binding, Codec, Message, Refusal};
-use crate::envelope::Envelope;
+use crate::event::Envelope;
 
 const JSON: &str = "application/json";
 /// The payload of an event without data.

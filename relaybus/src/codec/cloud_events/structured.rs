@@ -8,11 +8,11 @@ use base64::engine::general_purpose::STANDARD_NO_PAD;
 use super::attributes::{Attributes, VERSION};
 use super::binary::{self, CONTENT_TYPE, key_of};
 use super::{NO_DATA, behind, check_is_json, media_type, source, without_parameters};
-use crate::codec::json::{Object, Said, push_text, said};
 use crate::codec::message::is_brokers;
 use crate::codec::rfc3339;
 use crate::codec::{Binding, Message, Refusal};
-use crate::envelope::Envelope;
+use crate::event::Envelope;
+use crate::text::json::{Object, Said, push_text, said};
 
 const STRUCTURED: &str = "application/cloudevents+json";
 const NOT_BASE64: &str = "the CloudEvent's `data_base64` is not a Base64 string";

@@ -5,9 +5,8 @@ use std::sync::Arc;
 use super::mapping::{HeadersIn, Mapping, Part, TimeFormat, Tree};
 use super::{JsonEnvelope, Location};
 use crate::codec::wire_names::WireNames;
-use crate::envelope::Envelope;
 use crate::error::{Error, Result};
-use crate::event::EventType;
+use crate::event::{Envelope, EventType};
 use crate::transport::WireType;
 
 /// A [`JsonEnvelope`] builder stage: the event type is mapped, and the event id must be mapped next.

@@ -2,9 +2,8 @@
 
 use std::fmt;
 
-use super::super::json::push_text;
-use crate::envelope::Envelope;
-use crate::event::EventType;
+use crate::event::{Envelope, EventType};
+use crate::text::json::push_text;
 
 /// The format of timestamps in a [`JsonEnvelope`](super::JsonEnvelope).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

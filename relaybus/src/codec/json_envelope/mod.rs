@@ -14,9 +14,8 @@ use std::sync::Arc;
 
 use super::wire_names::WireNames;
 use super::{Binding, Codec, Message, Refusal};
-use crate::envelope::Envelope;
 use crate::error::{Error, Result};
-use crate::event::EventType;
+use crate::event::{Envelope, EventType};
 use crate::transport::WireType;
 use mapping::{Mapping, Part};
 

@@ -4,14 +4,12 @@ use std::borrow::Cow;
 
 use super::mapping::{HeadersIn, Mapping, Part, TimeFormat};
 use super::write::{EVENT_ID, EVENT_TIME, is_header, is_transports};
-use crate::clock::Timestamp;
-use crate::clock::formats;
-use crate::codec::json::{self, Object, Said, said};
+use crate::clock::{Timestamp, formats};
 use crate::codec::message::{headers_of, non_empty};
 use crate::codec::wire_names::WireNames;
 use crate::codec::{Binding, Message, Refusal};
-use crate::envelope::Envelope;
-use crate::event::OrderingKey;
+use crate::event::{Envelope, OrderingKey};
+use crate::text::json::{self, Object, Said, said};
 
 /// A message, and its body where that is more than the payload.
 struct Found<'m> {

@@ -3,12 +3,12 @@
 use std::borrow::Cow;
 
 use super::mapping::{HeadersIn, Mapping, Part, TimeFormat, Tree};
-use crate::codec::json::{self, Object, push_text};
 use crate::codec::message::is_brokers;
 use crate::codec::rfc3339;
 use crate::codec::wire_names::WireNames;
 use crate::codec::{Binding, Message, Refusal};
-use crate::envelope::Envelope;
+use crate::event::Envelope;
+use crate::text::json::{self, Object, push_text};
 
 /// Has the event's id on Kafka and NATS when the mapping has no place for it.
 pub(super) const EVENT_ID: &str = "relaybus-event-id";

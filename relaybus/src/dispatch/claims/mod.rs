@@ -24,7 +24,7 @@ use super::poison::Gate;
 use super::runs::Runs;
 use crate::clock::Timestamp;
 use crate::error::Error;
-use crate::handler_id::HandlerId;
+use crate::event::HandlerId;
 use crate::store::{Lease, Verdict};
 
 /// The longest postponement that gets a claim of its own. A poll adds little to a longer wait.

@@ -12,7 +12,7 @@ use crate::dispatch::idle_check::Remaining;
 use crate::dispatch::in_flight::bytes_of;
 use crate::dispatch::planner::{Capacity, Plan, Planner, Shares};
 use crate::dispatch::runs::Runs;
-use crate::handler_id::HandlerId;
+use crate::event::HandlerId;
 use crate::store::subscriptions::Subscription;
 use crate::store::{HandlerSlots, Turn, TurnRequest};
 

@@ -33,7 +33,7 @@ pub(super) use self::size::{Capacity, Offer, Plan};
 pub(super) use self::width::narrow_limits;
 use super::poison::Suspect;
 use crate::clock::Timestamp;
-use crate::handler_id::HandlerId;
+use crate::event::HandlerId;
 use crate::panics::lock;
 use crate::store::queues::{QueueClaim, QueueRead, QueueSearch};
 use crate::store::{HandlerSlots, PauseSet, RateLimits, Turn, TurnRequest};

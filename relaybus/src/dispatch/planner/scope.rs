@@ -12,7 +12,7 @@
 use std::collections::{BTreeSet, HashSet};
 
 use crate::clock::Timestamp;
-use crate::handler_id::HandlerId;
+use crate::event::HandlerId;
 use crate::store::{HandlerSlots, Turn};
 
 /// The smallest step to which due times are rounded up, in microseconds. It also covers the error of the store's time.

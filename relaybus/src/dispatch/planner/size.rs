@@ -6,7 +6,7 @@ use super::shares::Shares;
 use crate::clock::Timestamp;
 use crate::dispatch::poison::Suspect;
 use crate::dispatch::rate_budget::Allowance;
-use crate::handler_id::HandlerId;
+use crate::event::HandlerId;
 use crate::store::queues::{QueueClaim, QueueSearch};
 use crate::store::{ClaimRequest, HandlerSlots};
 

@@ -8,9 +8,9 @@ use futures_util::FutureExt;
 
 use super::{Capacity, Offer, Planner};
 use crate::clock::Timestamp;
-use crate::envelope::{Envelope, RawPayload};
-use crate::event::{EventId, EventType, Headers, Priority, Scheduling};
-use crate::handler_id::HandlerId;
+use crate::event::{
+    Envelope, EventId, EventType, HandlerId, Headers, Priority, RawPayload, Scheduling,
+};
 use crate::memory::MemoryStore;
 use crate::store::operate::PauseTarget;
 use crate::store::{

@@ -5,7 +5,7 @@
 //! claims ahead gets narrow claims too.
 
 use super::size::{Plan, UNCOUNTED_BYTES};
-use crate::handler_id::HandlerId;
+use crate::event::HandlerId;
 use crate::store::{ClaimRequest, Turn};
 
 /// A busy key cannot be claimed while its run is being handled, so a run holds several batches to spare claims.

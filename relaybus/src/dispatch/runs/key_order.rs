@@ -20,8 +20,8 @@ use crate::dispatch::in_flight::{ActiveRun, SharedSlot, Subject, bytes_of};
 use crate::dispatch::poison::Suspect;
 use crate::dispatch::work_queue::Work;
 use crate::error::Error;
-use crate::escaped::Escaped;
 use crate::store::{Claimed, Run, Settlement, Verdict};
+use crate::text::Escaped;
 
 impl Runs {
     /// Gives claimed runs to the slots. A run is large, so it is emptied in place instead of being moved.

@@ -24,7 +24,7 @@ use crate::clock::Timestamp;
 use crate::dispatch::failures::Failures;
 use crate::dispatch::in_flight::bytes_of;
 use crate::error::Error;
-use crate::handler_id::HandlerId;
+use crate::event::HandlerId;
 use crate::panics::lock;
 use crate::store::{Run, Verdict};
 

@@ -21,7 +21,7 @@ use super::poison::PoisonIsolation;
 use super::rate_budget::{Gathered, RateBudget};
 use super::slots::Report;
 use super::{Context, ProcessDispatchers, overdue};
-use crate::cancel::Cancel;
+use crate::registry::Cancel;
 use crate::store::Run;
 use crate::task::AbortOnDrop;
 

@@ -15,8 +15,7 @@ use super::MemoryParts;
 use super::state::State;
 use crate::clock::Timestamp;
 use crate::error::Result;
-use crate::event::{EventId, OrderingKey};
-use crate::handler_id::HandlerId;
+use crate::event::{EventId, HandlerId, OrderingKey};
 use crate::store::operate::{
     AdminStore, Answer, Chain, Count, Counting, DeadGroup, DeadRange, Delivery, DeliveryFacts,
     EventSearch, Existing, Listing, Page, Pause, Queue, Record, Report, ReportKind, Session,

@@ -1,10 +1,8 @@
 //! Lists of deliveries and of events, a page at a time. A page ends with the rank of its last item.
 
 use crate::clock::Timestamp;
-use crate::error::Result;
-use crate::error_info::ErrorInfo;
-use crate::event::{EventId, OrderingKey};
-use crate::handler_id::HandlerId;
+use crate::error::{ErrorInfo, Result};
+use crate::event::{EventId, HandlerId, OrderingKey};
 use crate::memory::admin::public_status;
 use crate::memory::state::{self, EventRow, Place, State, Status};
 use crate::store::DeliveryId;

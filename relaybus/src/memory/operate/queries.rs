@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, HashSet};
 
 use super::page::{death_in, death_of};
 use crate::clock::Timestamp;
-use crate::handler_id::HandlerId;
+use crate::event::HandlerId;
 use crate::memory::state::{self, Place, State, Status};
 use crate::store::DeliveryId;
 use crate::store::operate::{

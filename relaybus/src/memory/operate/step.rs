@@ -1,8 +1,7 @@
 //! One step of an admin action: applies its changes and updates its audit log entry.
 
 use crate::clock::Timestamp;
-use crate::event::EventId;
-use crate::handler_id::HandlerId;
+use crate::event::{EventId, HandlerId};
 use crate::memory::admin::public_status;
 use crate::memory::state::{Place, State, Status};
 use crate::store::operate::{

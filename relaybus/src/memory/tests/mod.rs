@@ -16,9 +16,7 @@ use super::due::Due;
 use super::state::{Chain, Counts, Place, State, Status};
 use super::*;
 use crate::clock::Timestamp;
-use crate::envelope::{Envelope, RawPayload};
-use crate::event::{EventId, EventType, OrderingKey};
-use crate::handler_id::HandlerId;
+use crate::event::{Envelope, EventId, EventType, HandlerId, OrderingKey, RawPayload};
 use crate::store::{
     AppendBatch, Appended, ClaimRequest, Claimed, Completed, HandlerSlots, NewEvent, Requeued, Run,
     RunPart, SessionRequest, Settled, Settlement, StoreSession, TransactionOptions, Turn,

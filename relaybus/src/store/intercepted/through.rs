@@ -8,8 +8,7 @@ use std::sync::Arc;
 
 use super::{Interceptor, Part};
 use crate::clock::Timestamp;
-use crate::event::{EventId, OrderingKey};
-use crate::handler_id::HandlerId;
+use crate::event::{EventId, HandlerId, OrderingKey};
 use crate::store::operate::{
     AdminStore, Answer, Chain, Count, Counting, DatabaseProblem, DeadGroup, DeadRange, Delivery,
     DeliveryFacts, EventSearch, Existing, Listing, Located, Page, Pause, Queue, Record, Report,

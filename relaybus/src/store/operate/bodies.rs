@@ -4,9 +4,8 @@
 //! query's budget, and returns an empty payload in its place. The core reads such an event by itself if it needs the body.
 
 use super::{AdminStore, EventSearch, StoredEvent};
-use crate::envelope::Envelope;
 use crate::error::Result;
-use crate::event::EventId;
+use crate::event::{Envelope, EventId};
 
 /// The most bytes that the bodies of one query add up to, unless it asks for a single event.
 pub(crate) const BYTES_AT_ONCE: usize = 2 << 20;

@@ -5,10 +5,8 @@ use serde::Serialize;
 use super::count::Count;
 use super::error_id::ErrorId;
 use crate::clock::Timestamp;
-use crate::envelope::Envelope;
-use crate::error_info::ErrorInfo;
-use crate::event::{EventType, OrderingKey};
-use crate::handler_id::HandlerId;
+use crate::error::ErrorInfo;
+use crate::event::{Envelope, EventType, HandlerId, OrderingKey};
 use crate::store::admin::{DeliveryId, DeliveryStatus};
 
 /// A delivery that is unfinished (pending or processing) or dead-lettered.

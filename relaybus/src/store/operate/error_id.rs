@@ -3,10 +3,8 @@
 use std::fmt;
 use std::str::FromStr;
 
-use crate::error::{Error, Result};
-use crate::error_info::ErrorInfo;
-use crate::event::fnv1a;
-use crate::handler_id::HandlerId;
+use crate::error::{Error, ErrorInfo, Result};
+use crate::event::{HandlerId, fnv1a};
 use crate::text::serde_as_text;
 
 /// Characters of a pattern: what follows is mostly a response or a backtrace.

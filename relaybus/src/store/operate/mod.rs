@@ -58,8 +58,7 @@ use super::{
 };
 use crate::clock::Timestamp;
 use crate::error::Result;
-use crate::event::{EventId, OrderingKey};
-use crate::handler_id::HandlerId;
+use crate::event::{EventId, HandlerId, OrderingKey};
 
 /// The maximum number of deliveries in one call of [`AdminStore::delivery_facts`].
 pub(crate) const MAX_SOUGHT: usize = 5_000;

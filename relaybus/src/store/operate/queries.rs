@@ -8,8 +8,7 @@ use super::count::Count;
 use super::error_id::ErrorId;
 use crate::clock::Timestamp;
 use crate::error::Error;
-use crate::event::{EventId, OrderingKey};
-use crate::handler_id::HandlerId;
+use crate::event::{EventId, HandlerId, OrderingKey};
 
 /// The delivery counts of one handler.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -3,8 +3,7 @@
 use super::delivery::Delivery;
 use super::queries::{Pause, PauseTarget};
 use crate::clock::Timestamp;
-use crate::event::EventId;
-use crate::handler_id::HandlerId;
+use crate::event::{EventId, HandlerId};
 use crate::store::admin::{DeliveryId, PurgeRequest};
 
 /// One transaction of an admin action. A large action consists of several steps.

@@ -5,8 +5,8 @@
 use std::fmt;
 use std::sync::{Arc, OnceLock};
 
-use crate::codec::json::Object;
 use crate::error::{Error, Result};
+use crate::text::json::Object;
 
 /// An event's headers: string names with string values. Cloning is cheap.
 ///

@@ -1,8 +1,13 @@
-//! Text that is cheap to clone: a `'static` string, or one that is shared.
+//! Text that is cheap to clone: a `'static` string, or one that is shared. The submodules escape text and read raw JSON.
+
+pub(crate) mod escaped;
+pub(crate) mod json;
 
 use std::hash::{Hash, Hasher};
 use std::ops::Deref;
 use std::sync::Arc;
+
+pub(crate) use escaped::Escaped;
 
 /// An immutable string: `'static` without an allocation, else shared by reference count.
 #[derive(Clone)]

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 
-use crate::envelope::Envelope;
+use crate::event::Envelope;
 
 /// The placeholder that replaces a redacted value. In JSON it appears as a string.
 #[doc(alias = "REDACTED")]

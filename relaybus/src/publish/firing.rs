@@ -30,12 +30,12 @@ use tokio::sync::Mutex;
 use crate::clock::Timestamp;
 use crate::engine::{Engine, TimerBody};
 use crate::error::{Error, ErrorInfo, Result};
-use crate::escaped::Escaped;
 use crate::event::OrderingKey;
 use crate::observe::Stage;
 use crate::reports::MINUTE;
 use crate::store::timers::{StoredTimer, TimerQuery, begin_for_timers};
 use crate::store::{AnyTransaction, AppendBatch, EventStore, StoreTransaction};
+use crate::text::Escaped;
 
 const PAGE: usize = 100;
 pub(crate) const PAGE_LOCK_TIMEOUT: Duration = Duration::from_millis(50);

@@ -4,8 +4,7 @@ use std::sync::Arc;
 
 use crate::clock::Timestamp;
 use crate::error::{Error, Result};
-use crate::event::{Event, EventId, EventType, OrderingKey};
-use crate::headers::Headers;
+use crate::event::{Event, EventId, EventType, Headers, OrderingKey};
 
 /// The default service name that is recorded on published events.
 pub const DEFAULT_SOURCE: &str = "relaybus";

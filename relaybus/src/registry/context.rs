@@ -5,12 +5,10 @@ use std::sync::{Arc, OnceLock};
 
 use tokio_util::sync::CancellationToken;
 
-use crate::cancel::Cancel;
 use crate::clock::Timestamp;
 use crate::error::Result;
-use crate::event::{EventId, OrderingKey};
-use crate::handler_id::HandlerId;
-use crate::registry::{State, States};
+use crate::event::{EventId, HandlerId, OrderingKey};
+use crate::registry::{Cancel, State, States};
 use crate::store::{Claimed, DeliveryId, Lease, LeaseToken, stable_hash};
 
 /// Information about the delivery that a handler is processing: its ids, the attempt number and a cancellation token.

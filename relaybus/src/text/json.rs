@@ -16,7 +16,7 @@ impl<'j> Object<'j> {
     }
 
     /// The text of a member's value. Of two with one name the last counts, as everywhere.
-    pub(super) fn get(&self, name: &str) -> Option<&'j str> {
+    pub(crate) fn get(&self, name: &str) -> Option<&'j str> {
         let (_, value) = self.0.iter().rfind(|(other, _)| other == name)?;
         Some(value)
     }
@@ -25,12 +25,12 @@ impl<'j> Object<'j> {
         self.0.iter().map(|(name, value)| (&**name, *value))
     }
 
-    pub(super) fn into_members(self) -> Vec<(Cow<'j, str>, &'j str)> {
+    pub(crate) fn into_members(self) -> Vec<(Cow<'j, str>, &'j str)> {
         self.0
     }
 
     /// The text at a path: names of members, and numbers for the elements of arrays.
-    pub(super) fn at(&self, path: &[String]) -> Option<&'j str> {
+    pub(crate) fn at(&self, path: &[String]) -> Option<&'j str> {
         let (first, rest) = path.split_first()?;
         let mut value = self.get(first)?;
         for step in rest {
@@ -72,7 +72,7 @@ impl<'j> Deserialize<'j> for Object<'j> {
 struct Text<'j>(#[serde(borrow)] Cow<'j, str>);
 
 /// What a value says as text.
-pub(super) enum Said<'j> {
+pub(crate) enum Said<'j> {
     /// A text, or a whole number that every language reads the same.
     Text(Cow<'j, str>),
     /// `null`.
@@ -84,7 +84,7 @@ pub(super) enum Said<'j> {
 /// Largest whole number that every language reads the same.
 const MAX_SAFE: u64 = (1 << 53) - 1;
 
-pub(super) fn said(value: &str) -> Said<'_> {
+pub(crate) fn said(value: &str) -> Said<'_> {
     if value == "null" {
         return Said::Nothing;
     }
@@ -98,7 +98,7 @@ pub(super) fn said(value: &str) -> Said<'_> {
 }
 
 /// Writes a text as JSON does.
-pub(super) fn push_text(out: &mut String, text: &str) {
+pub(crate) fn push_text(out: &mut String, text: &str) {
     let is_plain = text
         .bytes()
         .all(|byte| byte >= b' ' && byte != b'"' && byte != b'\\');
@@ -112,7 +112,7 @@ pub(super) fn push_text(out: &mut String, text: &str) {
 }
 
 /// Writes an object from names and the texts of their values.
-pub(super) fn object<'a>(members: impl IntoIterator<Item = (&'a str, &'a str)>) -> String {
+pub(crate) fn object<'a>(members: impl IntoIterator<Item = (&'a str, &'a str)>) -> String {
     let mut out = String::from("{");
     for (name, value) in members {
         if out.len() > 1 {

@@ -7,9 +7,7 @@
 use std::future::Future;
 use std::sync::Arc;
 
-use crate::envelope::Envelope;
-use crate::event::OrderingKey;
-use crate::handler_id::HandlerId;
+use crate::event::{Envelope, HandlerId, OrderingKey};
 use crate::store::DeliveryId;
 
 tokio::task_local! {
