@@ -55,7 +55,6 @@ pub(crate) async fn run_manually(
         shared: shared.clone(),
         run: run.clone(),
     };
-
     let dispatch_loop = DispatchLoop::new(
         engine.clone(),
         &states,
