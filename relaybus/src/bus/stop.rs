@@ -12,15 +12,14 @@ use std::time::Duration;
 
 use futures_util::future::{join, join_all};
 
-use super::background::erase_finished;
 use super::lifecycle::{Lifecycle, Running, State};
 use super::supervise::Dispatcher;
 use crate::dispatch::{ManualRuns, Phase};
 use crate::engine::Engine;
 use crate::error::{Error, Result};
-use crate::escaped::Escaped;
 use crate::observe::{Interest, Stage};
 use crate::task;
+use crate::text::Escaped;
 
 /// The result of a shutdown with [`RelayBus::stop`](crate::RelayBus::stop).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -155,7 +154,7 @@ impl Stop {
             engine.timeout(limit, reporting.stop()).await;
         }
         if engine.erases_payloads() || engine.finished_events.erasers.load(Relaxed) > 0 {
-            let erased = engine.timeout(left() / 2, erase_finished(engine));
+            let erased = engine.timeout(left() / 2, lifecycle.purger.erase_finished());
             ended_by(&lifecycle, erased, |times| times.deadline).await;
         }
         let closed = close(&lifecycle).await;

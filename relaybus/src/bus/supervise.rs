@@ -20,11 +20,11 @@ use tokio_util::sync::CancellationToken;
 use crate::dispatch::{Assignment, DispatchLoop, Phase, Shared};
 use crate::engine::Engine;
 use crate::error::{Error, ErrorInfo};
-use crate::escaped::Escaped;
 use crate::observe::Stage;
 use crate::panics::{lock, panic_text};
 use crate::registry::States;
 use crate::task::{self, AbortOnDrop};
+use crate::text::Escaped;
 
 /// Wait after the first panic, doubled up to the longest.
 const FIRST_WAIT: Duration = Duration::from_secs(1);
@@ -126,16 +126,8 @@ impl Dispatcher {
         let (assignment, stop_now) = (Arc::new(assignment), CancellationToken::new());
         let (assigned, stop) = (assignment.clone(), stop_now.clone());
         let new_loop = move |engine| {
-            let (process, assigned) = (&shared.process_dispatchers, assigned.clone());
-            DispatchLoop::new(
-                engine,
-                &states,
-                shared.clone(),
-                process,
-                assigned,
-                stop.clone(),
-            )
-            .reporting(flights.clone())
+            let (assigned, stop, flights) = (assigned.clone(), stop.clone(), Some(flights.clone()));
+            DispatchLoop::new(engine, &states, shared.clone(), assigned, stop, flights)
         };
         let (fault, sender) = (Arc::default(), phase.clone());
         let work = dispatch(engine.clone(), new_loop, phases, Arc::clone(&fault));

@@ -8,9 +8,7 @@ use super::assignment::Assignment;
 use super::pace::Pace;
 use super::planner::{Offer, Plan};
 use crate::engine::HandlerSpec;
-use crate::envelope::{Envelope, RawPayload};
-use crate::event::{EventId, OrderingKey};
-use crate::handler_id::HandlerId;
+use crate::event::{Envelope, EventId, HandlerId, OrderingKey, RawPayload};
 use crate::store::{Claimed, Lease, Run};
 
 /// The size of a run's events in bytes.
@@ -66,7 +64,7 @@ pub(super) struct ActiveRun {
     pub(super) began: Option<Duration>,
     /// The deliveries that the slot already has and will process next.
     pub(super) behind: VecDeque<Running>,
-    /// Whether the run counts as only a part of a slot: see `dispatch_loop::ahead`.
+    /// Whether the run counts as only a part of a slot: see `runs::ahead`.
     pub(super) is_light: bool,
     /// `None` if the run has a slot of its own.
     pub(super) slot: Option<SharedSlot>,

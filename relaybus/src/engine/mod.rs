@@ -6,6 +6,7 @@
 mod after_commit;
 mod appending;
 mod batching;
+pub(crate) mod cause;
 mod decoders;
 mod erasing;
 mod forgotten;
@@ -20,8 +21,7 @@ mod own_transaction;
 mod payload_keys;
 mod registration;
 mod repeated_warning;
-mod retention;
-mod retention_records;
+pub(crate) mod retention;
 mod sealing;
 mod store_answers;
 mod store_time;
@@ -32,7 +32,7 @@ mod transaction_health;
 mod waiters;
 mod wake;
 
-pub use crate::envelope::DEFAULT_SOURCE;
+pub use crate::event::envelope::DEFAULT_SOURCE;
 pub(crate) use appending::Appending;
 pub(crate) use forgotten::{is_left_out, unknown_names};
 pub(crate) use handler_health::HandlerHealth;
@@ -62,15 +62,14 @@ use std::time::Duration;
 
 use crate::clock::{Clock, Timestamp};
 use crate::error::{Error, Result};
-use crate::escaped::Escaped;
-use crate::event::{EventId, EventIds, EventType};
-use crate::handler_id::HandlerId;
+use crate::event::{EventId, EventIds, EventType, HandlerId};
 use crate::observe::{Interest, Observers, PublishFinished, Stage};
 use crate::panics::lock;
 use crate::retry::RetryPolicy;
 use crate::seal::Sealer;
 use crate::store::{AnyStore, Sharer, WakeUp, Watchers};
 use crate::task::Chance;
+use crate::text::Escaped;
 use crate::trace::Tracer;
 use crate::transport::Transport;
 use after_commit::CommitPolls;
@@ -99,7 +98,6 @@ pub(crate) struct Engine {
     pub(crate) sealer: Option<Box<dyn Sealer>>,
     pub(crate) finished_events: FinishedEvents,
     pub(crate) waiters: Waiters,
-    pub(crate) has_recorded_retention: AtomicBool,
     pub(crate) middleware: Option<Middleware>,
     /// Wakes the dispatchers of the running bus.
     pub(crate) dispatchers: Watchers,
@@ -119,8 +117,6 @@ pub(crate) struct Engine {
     pub(crate) dead_letters: tokio::sync::Notify,
     /// Why recurring events cannot be published, by the name of the schedule.
     pub(crate) schedule_problems: Mutex<BTreeMap<String, String>>,
-    /// Whether the latest pass over the due timers failed, or left a timer that cannot fire.
-    pub(crate) timers_fail: AtomicBool,
     pub(crate) warned_unrouted: Mutex<HashSet<EventType>>,
     pub(crate) warned_received: Mutex<HashSet<(EventType, &'static str)>>,
     /// Routes, each with a former name that it has sent under the present one.

@@ -14,13 +14,12 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use super::options::{DEFAULT_RETENTION, RetainPayloads};
-use crate::clock::Timestamp;
-use crate::duration::in_one_unit;
+use crate::clock::{Timestamp, in_one_unit};
 use crate::error::Result;
 use crate::store::{StateKind, StateStore};
 
 /// The name of the record that holds the time of the last purge.
-pub(super) const LAST_PURGE: &str = "";
+pub(crate) const LAST_PURGE: &str = "";
 pub(crate) const DEFAULTS: Retention = Retention([
     Setting::Completed(DEFAULT_RETENTION),
     Setting::Dead(Duration::MAX),
@@ -84,7 +83,7 @@ pub(crate) struct Record {
 #[derive(Debug, Default)]
 pub(crate) struct Records {
     pub(crate) all: Vec<Record>,
-    pub(super) last_purge: Option<Timestamp>,
+    pub(crate) last_purge: Option<Timestamp>,
 }
 
 impl Records {
@@ -113,7 +112,7 @@ impl Records {
 }
 
 /// Also false if `at` is far in the future, because a clock was wrong.
-pub(super) fn is_within(period: Duration, at: Timestamp, now: Timestamp) -> bool {
+pub(crate) fn is_within(period: Duration, at: Timestamp, now: Timestamp) -> bool {
     now.since(at).max(at.since(now)) < period
 }
 
