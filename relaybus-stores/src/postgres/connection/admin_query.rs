@@ -1,7 +1,7 @@
 //! Runs an admin query in a transaction with a timeout, on one of a few connections.
 //!
 //! Admin queries run only on the store's internal pool. Workers need that pool for their lookups, so admin queries may
-//! use at most half of its connections. The queries are not prepared, because the server would keep using a plan that
+//! use at most half of its connections. Most queries are not prepared, because the server would keep using a plan that
 //! it made while the tables were empty.
 
 use std::sync::Arc;
@@ -32,6 +32,7 @@ pub(crate) struct AdminQuery<'a> {
     statement: &'a Statement,
     binds: Binds,
     limit: Duration,
+    is_prepared: bool,
 }
 
 impl<'a> AdminQuery<'a> {
@@ -47,6 +48,7 @@ impl<'a> AdminQuery<'a> {
             statement,
             binds,
             limit: PAGE_TIMEOUT,
+            is_prepared: false,
         }
     }
 
@@ -59,6 +61,12 @@ impl<'a> AdminQuery<'a> {
         Self { limit, ..self }
     }
 
+    /// Prepares a frequent query, whose plan must not depend on the tables' sizes.
+    pub(crate) fn prepared(mut self) -> Self {
+        self.is_prepared = true;
+        self
+    }
+
     /// Runs the query, and decodes each row of the result with `read`.
     pub(crate) async fn fetch<T>(self, read: impl Fn(&PgRow) -> sqlx::Result<T>) -> Result<Vec<T>> {
         let store: &Connections = self.connections;
@@ -66,7 +74,8 @@ impl<'a> AdminQuery<'a> {
         let millis: u128 = self.limit.as_millis();
         let settings = format!("SET LOCAL statement_timeout = {millis}; {BY_INDEXES}");
         let connection = store.internal(self.what).await?;
-        let query = query(self.statement, self.binds).persistent(false);
+        let is_prepared: bool = self.is_prepared && store.link().features().prepared;
+        let query = query(self.statement, self.binds).persistent(is_prepared);
         let client_timeout = self.limit + SERVER_TIMEOUT;
         let ended = run_to_completion(async move {
             // The task holds the permit for as long as the query runs, even if the caller has been cancelled.

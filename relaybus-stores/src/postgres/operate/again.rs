@@ -24,7 +24,7 @@ use crate::postgres::sql::Sql;
 pub(super) async fn read(store: &Operator, sought: &[Sought]) -> Result<Vec<DeliveryFacts>> {
     let statement = &store.db.sql.delivery_facts;
     let query = store.query("look up deliveries", statement, binds(sought));
-    query.fetch(facts).await
+    query.prepared().fetch(facts).await
 }
 
 /// Returns the number of added deliveries. `number` stands for `handler` in the tables.
