@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use relaybus::Result;
 use relaybus::admin::words::{number, time};
 use relaybus::admin::{Action, ActionRecord, Count, DeliveryId, HandlerId, Overview};
@@ -27,7 +27,7 @@ pub(super) async fn plan(request: &AuthorizedRequest) -> Result<Page> {
     actions::admit(request)?;
     if let Some(number) = request.value("continue")? {
         let record: ActionRecord = request.admin.action(number).await?;
-        let body: Markup = outcome(request, &record, request.admin.now().await?, html! {}).await?;
+        let body: Html = outcome(request, &record, request.admin.now().await?, html! {}).await?;
         let command: String = format!("relaybus actions continue {number}");
         return Ok(Page::new("Continue?", command, body).still());
     }
@@ -93,7 +93,7 @@ fn way_back(request: &AuthorizedRequest, action: &Action) -> String {
 async fn has_run(request: &AuthorizedRequest, record: &ActionRecord) -> Result<Page> {
     let now: Timestamp = request.admin.now().await?;
     let again = html! { @if request.form.is_empty() { a.btn href=(request.but("plan", "")) { "Make a new plan…" } } };
-    let body: Markup = outcome(request, record, now, again).await?;
+    let body: Html = outcome(request, record, now, again).await?;
     let lead = html! { (record.actor) " confirmed it at " (time(record.at, now)) ", as action " (record.number) "." };
     Ok(Page::new("This plan has run", "relaybus actions", body)
         .lead(lead)
@@ -105,9 +105,9 @@ async fn outcome(
     request: &AuthorizedRequest,
     record: &ActionRecord,
     now: Timestamp,
-    more: Markup,
-) -> Result<Markup> {
-    let trial: Markup = trial(request, Some(record), now).await?;
+    more: Html,
+) -> Result<Html> {
+    let trial: Html = trial(request, Some(record), now).await?;
     let delivery: Option<&DeliveryId> = match (&record.action, &record.tried[..]) {
         (
             Action::RunNow { delivery }
@@ -142,7 +142,7 @@ async fn outcome(
     })
 }
 
-fn typed(count: Option<u64>) -> Markup {
+fn typed(count: Option<u64>) -> Html {
     html! {
         @if let Some(count) = count {
             label.field { "Type " (count) " to confirm" input name="typed" required pattern={ (count) "|" (number(count)) } autocomplete="off"; }
@@ -189,7 +189,7 @@ fn to(request: &AuthorizedRequest) -> Result<HandlerId> {
 pub(super) async fn record(request: &AuthorizedRequest, overview: &Overview) -> Result<Page> {
     let (now, done) = (overview.read_at, request.value::<u64>("done")?);
     let actions = request.admin.actions(request.value("after")?, ROWS).await?;
-    let done: Markup = match done {
+    let done: Html = match done {
         Some(number) => {
             outcome(request, &request.admin.action(number).await?, now, html! {}).await?
         }
@@ -227,7 +227,7 @@ pub(super) fn progress_of(
     request: &AuthorizedRequest,
     record: &ActionRecord,
     now: Timestamp,
-) -> Markup {
+) -> Html {
     html! {
         (naming_buttons(&record.outcome))
         (scan_progress(record, now))
@@ -239,14 +239,14 @@ pub(super) fn progress_of(
 }
 
 /// Shows whether an unfinished scan still makes progress, or why it has stopped. Its outcome has the counts.
-fn scan_progress(record: &ActionRecord, now: Timestamp) -> Markup {
+fn scan_progress(record: &ActionRecord, now: Timestamp) -> Html {
     if record.is_finished || !actions::scans(&record.action) {
         return html! {};
     }
     if let Some(cause) = &record.stall {
         return html! { p { (state(Mood::Troubled, "stopped")) " " (prose(cause)) "." } };
     }
-    let label: Markup = if now.since(record.updated_at) < INTERRUPTED_AFTER {
+    let label: Html = if now.since(record.updated_at) < INTERRUPTED_AFTER {
         state(Mood::Waiting, "in progress")
     } else {
         state(Mood::Troubled, "interrupted")
@@ -254,7 +254,7 @@ fn scan_progress(record: &ActionRecord, now: Timestamp) -> Markup {
     html! { div.muted { (label) " last step at " (time(record.updated_at, now)) } }
 }
 
-fn purge(request: &AuthorizedRequest) -> Markup {
+fn purge(request: &AuthorizedRequest) -> Html {
     html! {
         form.body.row id="purge" action=(request.to("/plan")) {
             label.field { "Completed events older than" input name="completed" size="5" placeholder="7d"; }
@@ -269,7 +269,7 @@ pub(super) async fn trial(
     request: &AuthorizedRequest,
     record: Option<&ActionRecord>,
     now: Timestamp,
-) -> Result<Markup> {
+) -> Result<Html> {
     let Some(record) = record.filter(|record| !record.tried.is_empty()) else {
         return Ok(html! {});
     };

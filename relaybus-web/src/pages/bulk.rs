@@ -1,6 +1,6 @@
 //! The forms that act on many dead letters or retries of one handler at once.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use relaybus::admin::{Action, DeadLetters, Deliveries, DeliveryStatus, Retries};
 use relaybus::clock::Timestamp;
 use relaybus::event::EventType;
@@ -12,7 +12,7 @@ use crate::view::parts::card;
 
 /// The card for the dead letters or retries that `query` lists. It is empty for other lists. Dead letters after `now`
 /// are left out, because the operator has not seen them.
-pub(super) fn card_for(request: &AuthorizedRequest, query: &Deliveries, now: Timestamp) -> Markup {
+pub(super) fn card_for(request: &AuthorizedRequest, query: &Deliveries, now: Timestamp) -> Html {
     let (Some(handler), true) = (query.handler.clone(), request.may_act()) else {
         return html! {};
     };

@@ -1,6 +1,6 @@
 //! The dead-letter page: the error groups, each with a form to requeue its dead letters.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use relaybus::Result;
 use relaybus::admin::words::{counted, rough_span, shell_word, time};
 use relaybus::admin::{
@@ -75,7 +75,7 @@ pub(super) async fn groups(
     request: &AuthorizedRequest,
     overview: &Overview,
     kinds: &[ErrorKind],
-) -> Result<Markup> {
+) -> Result<Html> {
     // What has died since the kinds were read, nobody has seen.
     let now = overview.read_at;
     if kinds.is_empty() {
@@ -100,7 +100,7 @@ pub(super) async fn groups(
     Ok(html! { @for group in groups { (group) } })
 }
 
-fn summary(overview: &Overview, kind: &ErrorKind, now: Timestamp) -> Markup {
+fn summary(overview: &Overview, kind: &ErrorKind, now: Timestamp) -> Html {
     let died = spark(&overview.figures, &kind.handler, "l-retry", |figure| {
         figure.dead_by_error.get(&kind.id).copied().unwrap_or(0)
     });
@@ -131,7 +131,7 @@ fn summary(overview: &Overview, kind: &ErrorKind, now: Timestamp) -> Markup {
     }
 }
 
-fn examples(request: &AuthorizedRequest, kind: &ErrorKind, now: Timestamp) -> Markup {
+fn examples(request: &AuthorizedRequest, kind: &ErrorKind, now: Timestamp) -> Html {
     let columns = [
         ("Event", ""),
         ("Key", "wide"),
@@ -172,14 +172,14 @@ fn form(
     request: &AuthorizedRequest,
     kind: &ErrorKind,
     id: &str,
-    tried: Markup,
+    tried: Html,
     now: Timestamp,
-) -> Markup {
+) -> Html {
     let until: Timestamp = now.max(kind.last_at);
     let selection = DeadLetters::of(kind.handler.clone())
         .error(kind.id)
         .until(until);
-    let tries = tried.0.is_empty() && kind.count.number() > 10;
+    let tries = crate::view::is_empty(&tried) && kind.count.number() > 10;
     html! {
         form id={ (id) "-discard" } action=(request.to("/plan")) hidden {}
         form.act id={ (id) "-form" } action=(request.to("/plan")) {

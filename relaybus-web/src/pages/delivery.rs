@@ -1,6 +1,6 @@
 //! The page for one delivery: the reason for its state, its history and its event.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use relaybus::Result;
 use relaybus::admin::words::{counted, number, shell_word, span, time};
 use relaybus::admin::{
@@ -70,7 +70,7 @@ pub(super) async fn page(request: &AuthorizedRequest) -> Result<Page> {
     Ok(page.lead(html! { span.mono { (event.id) } }).tools(tools))
 }
 
-fn why(request: &AuthorizedRequest, found: &Explanation) -> Markup {
+fn why(request: &AuthorizedRequest, found: &Explanation) -> Html {
     let is_calm = match &found.why {
         Why::Done => true,
         Why::Running {
@@ -102,7 +102,7 @@ fn why(request: &AuthorizedRequest, found: &Explanation) -> Markup {
                         div { p.top { "This delivery" } (behind) }
                     }
                 }
-            } @else if found.delivery.is_some() || !remedies.0.is_empty() {
+            } @else if found.delivery.is_some() || !crate::view::is_empty(&remedies) {
                 div.body {
                     @if let Some(delivery) = &found.delivery { (error(delivery)) @if !found.behind.is_zero() { (behind) } }
                     div.row.after {
@@ -117,7 +117,7 @@ fn why(request: &AuthorizedRequest, found: &Explanation) -> Markup {
     }
 }
 
-fn story(found: &Explanation, event: &EventView) -> Markup {
+fn story(found: &Explanation, event: &EventView) -> Html {
     let at = |at| html! { time { (time(at, found.read_at)) } };
     let handlers = counted(
         Count::Exact(event.handlers.len() as u64),
@@ -145,7 +145,7 @@ fn story(found: &Explanation, event: &EventView) -> Markup {
     }
 }
 
-fn others(request: &AuthorizedRequest, found: &Explanation, event: &EventView) -> Markup {
+fn others(request: &AuthorizedRequest, found: &Explanation, event: &EventView) -> Html {
     let rows = event
         .handlers
         .iter()
@@ -174,7 +174,7 @@ fn others(request: &AuthorizedRequest, found: &Explanation, event: &EventView) -
     }
 }
 
-fn facts(request: &AuthorizedRequest, found: &Explanation, event: &EventView) -> Markup {
+fn facts(request: &AuthorizedRequest, found: &Explanation, event: &EventView) -> Html {
     let handler = found.id.handler();
     let find = |text: &str| html! { a href=(request.to("/find").with("q", text)) { (text) } };
     html! {
@@ -194,7 +194,7 @@ fn facts(request: &AuthorizedRequest, found: &Explanation, event: &EventView) ->
     }
 }
 
-pub(super) fn policy(policy: &HandlerPolicy) -> Markup {
+pub(super) fn policy(policy: &HandlerPolicy) -> Html {
     html! {
         dt { "Order" } dd { @if policy.replays { "in order per key, but recently handled events may run again after a crash" } @else { "strict, one event per key at a time" } }
         dt { "Effect" } dd { @if policy.is_transactional { "exactly once (transactional)" } @else { "at least once" } }

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use relaybus::Result;
 use relaybus::admin::words::{number, shell_word, time};
 use relaybus::admin::{
@@ -27,7 +27,7 @@ const FILTERS: [&str; 8] = [
     "status", "since", "until", "handler", "key", "type", "error", "message",
 ];
 
-fn filter_form(request: &AuthorizedRequest) -> Markup {
+fn filter_form(request: &AuthorizedRequest) -> Html {
     html! {
         form.filters.row id="filter" action=(request.to("/deliveries")) {
             @for name in FILTERS.into_iter().chain([KEY_OF]).filter(|name| *name != "message") {
@@ -39,7 +39,7 @@ fn filter_form(request: &AuthorizedRequest) -> Markup {
     }
 }
 
-pub(super) fn unfinished_scan() -> Markup {
+pub(super) fn unfinished_scan() -> Html {
     html! { p.body.soft { "Nothing has matched so far, but the search is not finished. Continue on the next page." } }
 }
 
@@ -60,7 +60,7 @@ pub(super) async fn deliveries(request: &AuthorizedRequest) -> Result<Page> {
     ];
     let handlers: BTreeSet<&HandlerId> = page.items.iter().map(|one| one.id.handler()).collect();
     let has_actions: bool = query.retrying || query.status == Some(DeliveryStatus::Dead);
-    let actions: Markup =
+    let actions: Html =
         html! { @if !page.items.is_empty() { (super::bulk::card_for(request, &query, now)) } };
     let body = html! {
         div.filters {
@@ -73,7 +73,7 @@ pub(super) async fn deliveries(request: &AuthorizedRequest) -> Result<Page> {
             }
         }
         // The card of the actions has its own filter field. A second one could be mistaken for it.
-        @if actions.0.is_empty() { (filter_form(request)) }
+        @if crate::view::is_empty(&actions) { (filter_form(request)) }
         div.stack {
             (actions)
             div.card {
@@ -164,7 +164,7 @@ pub(super) async fn keys(request: &AuthorizedRequest, overview: &Overview) -> Re
 }
 
 /// What a blocked key waits for, and the action that ends the wait.
-fn cause(held: &HeldKey, now: Timestamp) -> (Markup, Option<Action>) {
+fn cause(held: &HeldKey, now: Timestamp) -> (Html, Option<Action>) {
     let (first, delivery) = (&held.first, held.first.id.clone());
     if first.is_parked {
         let requeue = Action::requeue(DeadLetters::one(&delivery));
@@ -215,7 +215,7 @@ pub(super) async fn workers(request: &AuthorizedRequest, overview: &Overview) ->
     Ok(Page::new("Workers", "relaybus workers", body))
 }
 
-fn worker_table(caption: &str, workers: &[Worker], now: Timestamp) -> Markup {
+fn worker_table(caption: &str, workers: &[Worker], now: Timestamp) -> Html {
     let rows = workers.iter().map(|worker| {
         let mood = match worker.state {
             WorkerState::Alive => Mood::Well,
@@ -257,7 +257,7 @@ pub(super) async fn find(request: &AuthorizedRequest, overview: &Overview) -> Re
     let rows = found.events.iter().map(|event| {
         let ids: Vec<DeliveryId> = event.handlers.iter().map(|handler| DeliveryId::new(handler.clone(), event.id.clone())).collect();
         let status = |id: &DeliveryId| found.statuses.get(id).copied();
-        let key: Markup = key_link(request, event.key.as_ref(), Some(&event.id), 40);
+        let key: Html = key_link(request, event.key.as_ref(), Some(&event.id), 40);
         let open: Option<&DeliveryId> = ids.iter().min_by_key(|id| status(id) == Some(DeliveryStatus::Completed));
         [
             html! {

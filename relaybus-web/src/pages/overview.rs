@@ -2,7 +2,7 @@
 
 use std::borrow::Cow;
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use relaybus::Result;
 use relaybus::admin::words::{counted, number, rough_span, shell_word, span, time};
 use relaybus::admin::{
@@ -70,7 +70,7 @@ fn totals_card(
     overview: &Overview,
     handlers: &[HandlerView],
     (running, slots, workers): (u64, u64, usize),
-) -> Markup {
+) -> Html {
     let queues = || handlers.iter().map(|view| &view.queue);
     let oldest = queues()
         .filter_map(|queue| Some((queue.oldest_due_at?, &queue.handler)))
@@ -131,7 +131,7 @@ async fn charts(
     request: &AuthorizedRequest,
     overview: &Overview,
     handler: Option<&HandlerId>,
-) -> Result<Markup> {
+) -> Result<Html> {
     let table = request
         .to("/figures")
         .with("span", request.text("span").unwrap_or_default());
@@ -191,7 +191,7 @@ pub(super) async fn handlers(request: &AuthorizedRequest, overview: &Overview) -
     let command = format!("relaybus handlers {}", shell_word(id.as_str()));
     let subscribed =
         crate::subscriptions::read(&request.admin, &overview.workers, Some(&id)).await?;
-    let subscribed: Markup = subscriptions::of_handler(request, &id, &subscribed, overview.read_at);
+    let subscribed: Html = subscriptions::of_handler(request, &id, &subscribed, overview.read_at);
     let target = PauseTarget {
         handler: id.clone(),
         key: None,
@@ -202,7 +202,7 @@ pub(super) async fn handlers(request: &AuthorizedRequest, overview: &Overview) -
         .find(|view| view.queue.handler == id)
     else {
         let body = html! { (empty("This handler has no workers and no deliveries.")) (subscribed) };
-        let pause: Markup = button(request, &Action::Pause(target));
+        let pause: Html = button(request, &Action::Pause(target));
         return Ok(Page::new(id.as_str(), command, body).tools(pause));
     };
     let charts = charts(request, overview, Some(&id)).await?;
@@ -241,7 +241,7 @@ pub(super) async fn handlers(request: &AuthorizedRequest, overview: &Overview) -
         .tools(tools))
 }
 
-fn facts(request: &AuthorizedRequest, overview: &Overview, view: &HandlerView) -> Markup {
+fn facts(request: &AuthorizedRequest, overview: &Overview, view: &HandlerView) -> Html {
     let id = &view.queue.handler;
     let run = |share| or_dash(view.recent.run.quantile(share).map(span));
     html! {

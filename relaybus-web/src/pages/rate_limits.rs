@@ -1,6 +1,6 @@
 //! The card that lists the rate limits of some handlers.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use relaybus::admin::words::{span, time};
 use relaybus::admin::{Action, HandlerView};
 use relaybus::clock::Timestamp;
@@ -14,7 +14,7 @@ use crate::view::tables::{cell, table};
 const SHOWN: usize = 50;
 
 /// Returns nothing if the handlers have no rate limit.
-pub(super) fn of(request: &AuthorizedRequest, handlers: &[HandlerView], now: Timestamp) -> Markup {
+pub(super) fn of(request: &AuthorizedRequest, handlers: &[HandlerView], now: Timestamp) -> Html {
     let limits = handlers.iter().flat_map(|view| &view.rate_limits);
     let count = limits.clone().count();
     let rows = limits.take(SHOWN).map(|limit| {

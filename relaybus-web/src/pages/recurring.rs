@@ -1,6 +1,6 @@
 //! The card that lists the schedules of recurring events.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use relaybus::admin::RecurringSchedule;
 use relaybus::admin::words::time;
 use relaybus::clock::Timestamp;
@@ -11,7 +11,7 @@ use crate::view::tables::{cell, table};
 const TITLE: &str = "Recurring events";
 
 /// Returns nothing if there are no schedules.
-pub(super) fn of(schedules: &[RecurringSchedule], now: Timestamp) -> Markup {
+pub(super) fn of(schedules: &[RecurringSchedule], now: Timestamp) -> Html {
     let tick = |at: Option<Timestamp>| at.map_or_else(|| cell("never"), |at| cell(time(at, now)));
     let rows = schedules.iter().map(|schedule| {
         let when = html! { code { (schedule.expression) } " " span.muted { (schedule.time_zone) } };

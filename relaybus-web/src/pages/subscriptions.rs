@@ -1,6 +1,6 @@
 //! The subscriptions page, and the card on a handler's page with the forms to backfill and to unsubscribe.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use relaybus::Result;
 use relaybus::admin::words::{counted, time};
 use relaybus::admin::{Action, Count, HandlerId, Overview, Subscription};
@@ -48,7 +48,7 @@ pub(super) async fn page(request: &AuthorizedRequest, overview: &Overview) -> Re
 }
 
 /// A subscription can be removed only while no worker runs it, and only the CLI backfills a route.
-fn row_action(request: &AuthorizedRequest, view: &SubscriptionView) -> Markup {
+fn row_action(request: &AuthorizedRequest, view: &SubscriptionView) -> Html {
     let handler: HandlerId = view.subscription.handler.clone();
     let action: Action = if view.workers.is_empty() {
         Action::Unsubscribe {
@@ -73,7 +73,7 @@ pub(super) fn of_handler(
     id: &HandlerId,
     views: &[SubscriptionView],
     now: Timestamp,
-) -> Markup {
+) -> Html {
     if views.is_empty() {
         return html! {};
     }
@@ -102,7 +102,7 @@ pub(super) fn of_handler(
     card("Subscriptions", html! {}, body)
 }
 
-fn backfill_form(request: &AuthorizedRequest, id: &HandlerId) -> Markup {
+fn backfill_form(request: &AuthorizedRequest, id: &HandlerId) -> Html {
     html! {
         @if !id.is_route() {
             form.body.row.below id="backfill" action=(request.to("/plan")) {
@@ -114,7 +114,7 @@ fn backfill_form(request: &AuthorizedRequest, id: &HandlerId) -> Markup {
     }
 }
 
-fn since_field(since: Option<Timestamp>) -> Markup {
+fn since_field(since: Option<Timestamp>) -> Html {
     html! {
         label.field {
             "Only events since (optional)"
@@ -128,7 +128,7 @@ fn unsubscribe_form(
     request: &AuthorizedRequest,
     id: &HandlerId,
     views: &[SubscriptionView],
-) -> Markup {
+) -> Html {
     let idle: Vec<&SubscriptionView> = views
         .iter()
         .filter(|view| view.workers.is_empty())
@@ -152,7 +152,7 @@ fn unsubscribe_form(
 }
 
 /// Lets the operator change the options of a planned action, which creates a new plan.
-pub(super) fn plan_options(request: &AuthorizedRequest, action: &Action) -> Markup {
+pub(super) fn plan_options(request: &AuthorizedRequest, action: &Action) -> Html {
     match action {
         Action::GiveUp { release: false, .. } | Action::GiveUpRetries { release: false, .. } => {
             html! {
@@ -190,7 +190,7 @@ pub(super) fn plan_options(request: &AuthorizedRequest, action: &Action) -> Mark
     }
 }
 
-fn readiness(subscription: &Subscription) -> Markup {
+fn readiness(subscription: &Subscription) -> Html {
     let mood: Mood = match subscription.is_ready {
         true => Mood::Well,
         false => Mood::Waiting,
@@ -198,7 +198,7 @@ fn readiness(subscription: &Subscription) -> Markup {
     state(mood, subscription.state())
 }
 
-fn workers(view: &SubscriptionView) -> Markup {
+fn workers(view: &SubscriptionView) -> Html {
     match view.workers.len() as u64 {
         0 => state(Mood::Dead, "no worker"),
         count => cell(counted(Count::Exact(count), "worker", "workers")),

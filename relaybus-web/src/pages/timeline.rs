@@ -2,7 +2,7 @@
 
 use std::cmp::Reverse;
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use relaybus::Result;
 use relaybus::admin::words::{number, shell_word, time};
 use relaybus::admin::{Action, DeliveryId, Overview, Timeline, TimelineEvent};
@@ -77,7 +77,7 @@ pub(super) async fn page(request: &AuthorizedRequest, overview: &Overview) -> Re
         .still())
 }
 
-fn key_field(request: &AuthorizedRequest) -> Markup {
+fn key_field(request: &AuthorizedRequest) -> Html {
     html! {
         form.filters.row action=(request.to("/timeline")) {
             label.field { "Ordering key" input name="key" required value=[request.text("key")]; }
@@ -103,7 +103,7 @@ async fn scan(request: &AuthorizedRequest, key: &OrderingKey) -> Result<Timeline
     Ok(found)
 }
 
-fn row(request: &AuthorizedRequest, one: &TimelineEvent, now: Timestamp) -> [Markup; 3] {
+fn row(request: &AuthorizedRequest, one: &TimelineEvent, now: Timestamp) -> [Html; 3] {
     let event = &one.event;
     [
         html! {

@@ -1,6 +1,6 @@
 //! The list of pending timers.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use relaybus::Result;
 use relaybus::admin::words::time;
 use relaybus::admin::{Action, NeedKind, Overview, Timer};
@@ -25,11 +25,11 @@ pub(super) async fn page(request: &AuthorizedRequest, overview: &Overview) -> Re
     )))
 }
 
-pub(super) fn list(request: &AuthorizedRequest, timers: &[Timer], now: Timestamp) -> Markup {
+pub(super) fn list(request: &AuthorizedRequest, timers: &[Timer], now: Timestamp) -> Html {
     let rows = timers.iter().map(|timer| {
         let event_type = timer.event_type.as_ref();
         let event_type: &str = event_type.map_or("unreadable", |known| known.as_str());
-        let key: Markup = key_link(request, timer.key.as_ref(), None, 60);
+        let key: Html = key_link(request, timer.key.as_ref(), None, 60);
         [
             html! { span.name { (short(&timer.name, 60)) } },
             html! {

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use relaybus::admin::words::{number, time};
 use relaybus::admin::{Figure, Figures, HandlerId, Point};
 
@@ -27,7 +27,7 @@ impl Series<'_> {
             .unwrap_or_default()
     }
 
-    pub(crate) fn charts(&self, table: &Link) -> Markup {
+    pub(crate) fn charts(&self, table: &Link) -> Html {
         let each: Vec<_> = self
             .figures
             .points
@@ -37,7 +37,7 @@ impl Series<'_> {
         html! { div.two { (self.rates(&each, table)) (self.waits(&each)) } }
     }
 
-    fn rates(&self, each: &[Figure], table: &Link) -> Markup {
+    fn rates(&self, each: &[Figure], table: &Link) -> Html {
         let parts = [
             ("c-run", "handled"),
             ("c-retry", "failed, will retry"),
@@ -87,7 +87,7 @@ impl Series<'_> {
     }
 
     /// On a logarithmic scale from a millisecond to an hour.
-    fn waits(&self, each: &[Figure]) -> Markup {
+    fn waits(&self, each: &[Figure]) -> Html {
         let y = |wait: Duration| {
             FLOOR - HEIGHT * (wait.as_secs_f64() * 1e3).clamp(1.0, 3.6e6).log(3.6e6)
         };
@@ -117,7 +117,7 @@ impl Series<'_> {
         card(title, key, self.plot(title, lines, curves))
     }
 
-    fn plot(&self, label: &str, lines: [(String, f64); 4], content: Markup) -> Markup {
+    fn plot(&self, label: &str, lines: [(String, f64); 4], content: Html) -> Html {
         let Figures {
             points,
             versions,
@@ -160,7 +160,7 @@ pub(crate) fn spark(
     handler: &HandlerId,
     class: &str,
     of: impl Fn(&Figure) -> u64,
-) -> Markup {
+) -> Html {
     let over = &hour.points[..hour.points.len().saturating_sub(1)];
     let value = |point: &Point| point.handlers.get(handler).map_or(0, &of);
     let values = over
@@ -179,7 +179,7 @@ fn points(heights: impl ExactSizeIterator<Item = f64>, width: f64) -> String {
         .collect()
 }
 
-fn keyed(shape: Markup, word: &str) -> Markup {
+fn keyed(shape: Html, word: &str) -> Html {
     html! { span { svg viewBox="0 0 10 10" aria-hidden="true" { (shape) } (word) } }
 }
 

@@ -1,6 +1,6 @@
 //! The layout around every page: navigation, search and the refresh status.
 
-use maud::{DOCTYPE, Markup, html};
+use maud::{DOCTYPE, Html, html};
 use relaybus::Error;
 use relaybus::admin::words::{counted, printable, time};
 use relaybus::admin::{Count, Level, Overview};
@@ -13,17 +13,17 @@ use crate::request::AuthorizedRequest;
 
 pub(crate) struct Page {
     title: String,
-    lead: Markup,
+    lead: Html,
     /// Beside the title.
-    tools: Markup,
-    body: Markup,
+    tools: Html,
+    body: Html,
     /// What gives the same in a terminal.
     command: String,
     is_live: bool,
 }
 
 impl Page {
-    pub(crate) fn new(title: impl Into<String>, command: impl Into<String>, body: Markup) -> Self {
+    pub(crate) fn new(title: impl Into<String>, command: impl Into<String>, body: Html) -> Self {
         Self {
             title: title.into(),
             lead: html! {},
@@ -42,11 +42,11 @@ impl Page {
         Self::new("The request failed", "relaybus status", body)
     }
 
-    pub(crate) fn lead(self, lead: Markup) -> Self {
+    pub(crate) fn lead(self, lead: Html) -> Self {
         Self { lead, ..self }
     }
 
-    pub(crate) fn tools(self, tools: Markup) -> Self {
+    pub(crate) fn tools(self, tools: Html) -> Self {
         Self { tools, ..self }
     }
 
@@ -99,7 +99,7 @@ pub(crate) fn frame(
             }
         }
     };
-    printable(&document.0)
+    printable(&document.into_string())
 }
 
 const KEYS: [(&str, &str); 14] = [
@@ -119,7 +119,7 @@ const KEYS: [(&str, &str); 14] = [
     ("?", "this help"),
 ];
 
-fn side(request: &AuthorizedRequest, overview: Option<&Overview>) -> Markup {
+fn side(request: &AuthorizedRequest, overview: Option<&Overview>) -> Html {
     let extras = request.site.extras.borrow();
     let count = |of: fn(&Overview) -> Count| overview.map(of).filter(|count| !count.is_zero());
     let handlers: usize = overview.map_or(0, |all| all.handlers.len()) + extras.idle_handlers.len();
@@ -195,7 +195,7 @@ fn side(request: &AuthorizedRequest, overview: Option<&Overview>) -> Markup {
     }
 }
 
-fn foot(request: &AuthorizedRequest, overview: Option<&Overview>, workers: Count) -> Markup {
+fn foot(request: &AuthorizedRequest, overview: Option<&Overview>, workers: Count) -> Html {
     let access = match request.admin.level() {
         Level::Look => "view-only",
         Level::Read => "read",
@@ -226,7 +226,7 @@ fn foot(request: &AuthorizedRequest, overview: Option<&Overview>, workers: Count
     }
 }
 
-fn bar(request: &AuthorizedRequest, overview: Option<&Overview>, page: &Page) -> Markup {
+fn bar(request: &AuthorizedRequest, overview: Option<&Overview>, page: &Page) -> Html {
     html! {
         div.bar {
             form.find role="search" action=(request.to("/find")) {

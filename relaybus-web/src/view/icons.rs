@@ -1,13 +1,14 @@
 //! Icons, each one path on 16 by 16. There is always a word beside them.
 
-use maud::{Markup, Render, html};
+use maud::{Output, ToHtml, html};
 
 #[derive(Clone, Copy)]
 pub(crate) struct Icon(&'static str);
 
-impl Render for Icon {
-    fn render(&self) -> Markup {
-        html! { svg.icon viewBox="0 0 16 16" aria-hidden="true" { path d=(self.0) {} } }
+impl ToHtml for Icon {
+    fn append_html_to(&self, output: &mut Output) {
+        output
+            .push(html! { svg.icon viewBox="0 0 16 16" aria-hidden="true" { path d=(self.0) {} } });
     }
 }
 

@@ -2,7 +2,7 @@
 
 use std::fmt::Display;
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use relaybus::admin::{
     Action, Deliveries, Delivery, DeliveryId, DeliveryStatus, HandlerState, HandlerView, Need,
     NeedKind,
@@ -24,9 +24,9 @@ pub(crate) enum Mood {
 
 /// Shows the parts of a message that are between backticks as code. Backticks inside a word or a quotation belong to a
 /// user's text, and stay.
-pub(crate) fn prose(text: &str) -> Markup {
+pub(crate) fn prose(text: &str) -> Html {
     let text: &str = &without_long_words(text);
-    let (mut parts, mut done): (Vec<Markup>, usize) = (Vec::new(), 0);
+    let (mut parts, mut done): (Vec<Html>, usize) = (Vec::new(), 0);
     let quoted: Option<(usize, usize)> = text.find('“').zip(text.rfind('”'));
     for (space, _) in text.match_indices(" `") {
         if space >= done
@@ -63,7 +63,7 @@ fn without_long_words(text: &str) -> String {
     words.collect::<Vec<String>>().join(" ")
 }
 
-pub(crate) fn state(mood: Mood, word: &str) -> Markup {
+pub(crate) fn state(mood: Mood, word: &str) -> Html {
     let (colour, kind, shape) = match mood {
         Mood::Well => ("ok", "fill", "M1 5a4 4 0 1 0 8 0a4 4 0 1 0-8 0"),
         Mood::Waiting => ("run", "ring", "M2 5a3 3 0 1 0 6 0a3 3 0 1 0-6 0"),
@@ -74,7 +74,7 @@ pub(crate) fn state(mood: Mood, word: &str) -> Markup {
     html! { span.state.(colour) { svg viewBox="0 0 10 10" aria-hidden="true" { path.(kind) d=(shape) {} } (word) } }
 }
 
-pub(crate) fn handler_state(view: &HandlerView) -> Markup {
+pub(crate) fn handler_state(view: &HandlerView) -> Html {
     let of: HandlerState = view.state;
     let mood = match of {
         HandlerState::Running if !view.queue.dead.is_zero() => {
@@ -88,7 +88,7 @@ pub(crate) fn handler_state(view: &HandlerView) -> Markup {
     state(mood, of.as_str())
 }
 
-pub(crate) fn delivery_state(delivery: Option<&Delivery>) -> Markup {
+pub(crate) fn delivery_state(delivery: Option<&Delivery>) -> Html {
     match delivery.map_or((DeliveryStatus::Completed, 0), |one| {
         (one.status, one.attempts)
     }) {
@@ -98,7 +98,7 @@ pub(crate) fn delivery_state(delivery: Option<&Delivery>) -> Markup {
 }
 
 /// `None` stands for a delivery that was removed unhandled.
-pub(crate) fn status_state(status: Option<DeliveryStatus>) -> Markup {
+pub(crate) fn status_state(status: Option<DeliveryStatus>) -> Html {
     match status {
         Some(DeliveryStatus::Completed) => state(Mood::Well, "done"),
         Some(DeliveryStatus::Processing) => state(Mood::Well, "processing"),
@@ -108,11 +108,11 @@ pub(crate) fn status_state(status: Option<DeliveryStatus>) -> Markup {
     }
 }
 
-pub(crate) fn card(title: &str, end: Markup, body: Markup) -> Markup {
+pub(crate) fn card(title: &str, end: Html, body: Html) -> Html {
     html! { section.card { header { h2 { (title) } div.end.key { (end) } } (body) } }
 }
 
-pub(crate) fn empty(news: &str) -> Markup {
+pub(crate) fn empty(news: &str) -> Html {
     html! { p.empty { (icons::CHECK) (news) } }
 }
 
@@ -144,14 +144,14 @@ pub(crate) fn key_link(
     key: Option<&OrderingKey>,
     event: Option<&EventId>,
     length: usize,
-) -> Markup {
+) -> Html {
     let (name, value) = key_parameter(key, event);
     let link = (!value.is_empty()).then(|| request.to("/timeline").with(name, value));
     html! { a.mono href=[link] { (short(or_dash(key), length)) } }
 }
 
 /// A link to the plan of an action, for those who may act.
-pub(crate) fn button(request: &AuthorizedRequest, action: &Action) -> Markup {
+pub(crate) fn button(request: &AuthorizedRequest, action: &Action) -> Html {
     let of_key =
         matches!(action, Action::Pause(target) | Action::Resume(target) if target.key.is_some());
     let label: String = format!(
@@ -168,7 +168,7 @@ pub(crate) fn plan_link(
     action: &Action,
     class: &str,
     label: &str,
-) -> Markup {
+) -> Html {
     let (plan, action) = (request.onward("/plan"), packed(action));
     html! {
         @if action.len() <= MAX_ACTION_BYTES {
@@ -181,7 +181,7 @@ pub(crate) fn plan_link(
 
 /// A form that plans the shown action again with other `fields`. The browser's Back button can return to that plan only
 /// if the action fits into an address.
-pub(crate) fn update_form(request: &AuthorizedRequest, action: &Action, fields: Markup) -> Markup {
+pub(crate) fn update_form(request: &AuthorizedRequest, action: &Action, fields: Html) -> Html {
     let action: String = packed(action);
     let method: Option<&str> = (action.len() > MAX_ACTION_BYTES).then_some("post");
     html! {
@@ -196,16 +196,16 @@ pub(crate) fn update_form(request: &AuthorizedRequest, action: &Action, fields: 
 }
 
 /// The checkbox beside a field that takes a handler id.
-pub(crate) fn allow_unknown() -> Markup {
+pub(crate) fn allow_unknown() -> Html {
     html! { label.choice { input type="checkbox" name=(ALLOW_UNKNOWN) value="true"; "It has never run" } }
 }
 
-pub(crate) fn more(request: &AuthorizedRequest, name: &str, next: Option<impl Display>) -> Markup {
+pub(crate) fn more(request: &AuthorizedRequest, name: &str, next: Option<impl Display>) -> Html {
     html! { @if let Some(next) = next { p.after { a.btn href=(request.but(name, next)) { "Next page" } } } }
 }
 
 /// Links that set one parameter. The first is what holds without it.
-pub(crate) fn choice(request: &AuthorizedRequest, name: &str, choices: &[(&str, &str)]) -> Markup {
+pub(crate) fn choice(request: &AuthorizedRequest, name: &str, choices: &[(&str, &str)]) -> Html {
     let chosen = request.text(name).unwrap_or_default();
     html! {
         nav.seg aria-label=(name) {
@@ -218,7 +218,7 @@ pub(crate) fn choice(request: &AuthorizedRequest, name: &str, choices: &[(&str, 
 }
 
 /// The filters that are set, each a link that takes it away.
-pub(crate) fn pills(request: &AuthorizedRequest, names: &[&str]) -> Markup {
+pub(crate) fn pills(request: &AuthorizedRequest, names: &[&str]) -> Html {
     html! {
         @for name in names {
             @if let Some(value) = request.text(name) {
@@ -228,7 +228,7 @@ pub(crate) fn pills(request: &AuthorizedRequest, names: &[&str]) -> Markup {
     }
 }
 
-pub(crate) fn slots(running: u64, slots: u64) -> Markup {
+pub(crate) fn slots(running: u64, slots: u64) -> Html {
     html! {
         @if let Some(width) = (46 * running.min(slots)).checked_div(slots) {
             span.slots {
@@ -245,14 +245,14 @@ pub(crate) fn slots(running: u64, slots: u64) -> Markup {
 pub(crate) fn needs<'a>(
     request: &AuthorizedRequest,
     needs: impl Iterator<Item = &'a Need>,
-) -> Markup {
+) -> Html {
     let needs: Vec<_> = needs.map(|one| need(request, one)).collect();
     html! {
         @if !needs.is_empty() { section.card aria-label="Needs attention" { ul.needs { @for need in needs { (need) } } } }
     }
 }
 
-fn need(request: &AuthorizedRequest, need: &Need) -> Markup {
+fn need(request: &AuthorizedRequest, need: &Need) -> Html {
     let (colour, icon) = match need.kind {
         NeedKind::Dead => ("dead", icons::DEAD),
         NeedKind::Missed | NeedKind::Impaired | NeedKind::Crashing => ("dead", icons::WARNING),

@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use relaybus::admin::HIDDEN;
 use serde::de::{Deserializer, MapAccess, Visitor};
 use serde_json::value::RawValue;
@@ -14,11 +14,11 @@ const LONGEST: usize = 64 * 1024;
 /// The same holds for what is nested deeper.
 const DEEPEST: usize = 12;
 
-pub(crate) fn payload(json: &str) -> Markup {
+pub(crate) fn payload(json: &str) -> Html {
     html! { pre.json { @if json.len() > LONGEST { (short(json, LONGEST / 8)) } @else { (value(json.trim(), 0)) } } }
 }
 
-fn value(json: &str, depth: usize) -> Markup {
+fn value(json: &str, depth: usize) -> Html {
     let members = match json.chars().next().filter(|_| depth < DEEPEST) {
         Some('{') => serde_json::Deserializer::from_str(json)
             .deserialize_map(Fields)
@@ -52,7 +52,7 @@ fn value(json: &str, depth: usize) -> Markup {
 
 /// Renders a string. If it contains a JSON object or array, as a webhook's body does, that is indented behind a label.
 /// The admin API has already redacted the fields inside the string.
-fn string(json: &str, depth: usize) -> Markup {
+fn string(json: &str, depth: usize) -> Html {
     let text: String = serde_json::from_str(json).unwrap_or_default();
     let inner: &str = text.trim();
     if inner.starts_with(['{', '[']) && serde_json::from_str::<&RawValue>(&text).is_ok() {

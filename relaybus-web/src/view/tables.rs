@@ -2,7 +2,7 @@
 //!
 //! On a narrow screen, a table with `stacked` columns shows the cells of each row one below the other.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use relaybus::admin::words::{number, rough_span, span, time};
 use relaybus::admin::{Count, Delivery, HandlerState, HandlerView, Overview};
 use relaybus::clock::Timestamp;
@@ -16,8 +16,8 @@ pub(crate) fn table<const N: usize>(
     caption: &str,
     news: &str,
     columns: [(&str, &str); N],
-    rows: impl Iterator<Item = [Markup; N]>,
-) -> Markup {
+    rows: impl Iterator<Item = [Html; N]>,
+) -> Html {
     let mut rows = rows.peekable();
     if rows.peek().is_none() {
         return empty(news);
@@ -33,11 +33,11 @@ pub(crate) fn table<const N: usize>(
     }
 }
 
-pub(crate) fn cell(value: impl std::fmt::Display) -> Markup {
+pub(crate) fn cell(value: impl std::fmt::Display) -> Html {
     html! { (value) }
 }
 
-pub(crate) fn handlers(request: &AuthorizedRequest, overview: &Overview, most: usize) -> Markup {
+pub(crate) fn handlers(request: &AuthorizedRequest, overview: &Overview, most: usize) -> Html {
     let columns = [
         ("Handler", ""),
         ("State", "wide"),
@@ -88,7 +88,7 @@ pub(crate) fn handlers(request: &AuthorizedRequest, overview: &Overview, most: u
     });
     let extras = request.site.extras.borrow();
     let idle = extras.idle_handlers.iter().map(|id| {
-        let label: Markup = state(Mood::Dead, HandlerState::NoWorker.as_str());
+        let label: Html = state(Mood::Dead, HandlerState::NoWorker.as_str());
         let mut row = ["", "", "0", "0", "0", "–", "", "0", "–", "–", "–"].map(cell);
         row[0] = html! { a.name href=(request.to("/handlers").with("id", id)) { (id) } span.narrow { (label) } };
         row[1] = label;
@@ -102,7 +102,7 @@ pub(crate) fn handlers(request: &AuthorizedRequest, overview: &Overview, most: u
     )
 }
 
-fn count_link(count: Count, link: Link) -> Markup {
+fn count_link(count: Count, link: Link) -> Html {
     html! { @if count.is_zero() { (count) } @else { a.care href=(link) { (count) } } }
 }
 
@@ -118,7 +118,7 @@ pub(crate) fn deliveries(
     request: &AuthorizedRequest,
     deliveries: &[Delivery],
     now: Timestamp,
-) -> Markup {
+) -> Html {
     let columns = [
         ("Event", ""),
         ("Handler", "handler wide"),
@@ -134,7 +134,7 @@ pub(crate) fn deliveries(
     let only = |name: &str, value: &str| filter((name, value), value);
     let rows = deliveries.iter().map(|delivery| {
         let by_key = key_parameter(delivery.key.as_ref(), Some(delivery.id.event_id()));
-        let key: Option<Markup> = delivery.key.as_ref().map(|key| filter(by_key, key.as_str()));
+        let key: Option<Html> = delivery.key.as_ref().map(|key| filter(by_key, key.as_str()));
         [
             html! {
                 a.name href=(request.to_delivery(&delivery.id)) { (short(delivery.id.event_id(), 36)) }
@@ -153,6 +153,6 @@ pub(crate) fn deliveries(
     table("Deliveries", "No deliveries match.", columns, rows)
 }
 
-pub(crate) fn error_of(delivery: &Delivery) -> Markup {
+pub(crate) fn error_of(delivery: &Delivery) -> Html {
     html! { @if let Some(error) = &delivery.error { span.sub.error { (short(&error.message, 90)) } } }
 }
