@@ -146,12 +146,20 @@ pub(super) fn store_error(path: &Path, what: &str, error: sqlx::Error) -> Error 
                 ),
             }
         }
-        sqlx::Error::Configuration(inner) if inner.is::<SyncFailed>() => Error::store(
-            format!(
-                "{failed}, because a sync of its write-ahead log has failed, so the latest commits may not be on the disk: stop all processes that use the file, check the disk, and restart the machine before you start them again"
-            ),
-            Some(inner),
-        ),
+        _ if let Some(failure) = SyncFailed::of(&error) => {
+            let fix: &str = match failure.is_lasting {
+                true => {
+                    "stop all processes that use the file, check the disk, and restart the machine before you start them again"
+                }
+                false => "see the cause, and repeat a publish only with the same event id",
+            };
+            Error::store(
+                format!(
+                    "{failed}, because its write-ahead log could not be synced, so the latest commits may or may not be stored: {fix}"
+                ),
+                Some(Box::new(failure.clone())),
+            )
+        }
         sqlx::Error::PoolClosed => Error::lifecycle(format!(
             "{failed}, because the store is closed (stopping a bus closes its store): open a new store and build a new bus"
         )),

@@ -22,7 +22,7 @@ use sqlx::sqlite::SqliteConnectOptions;
 use sqlx::{AssertSqlSafe, ConnectOptions, Connection, Executor, SqliteConnection};
 use tempfile::TempDir;
 
-use crate::kit::{LEASE, at, completions, event, execute, fresh_id, handler};
+use crate::kit::{LEASE, at, completions, event, execute, fresh, fresh_id, handler};
 use crate::power_failures::preload;
 use crate::processes::{ROLE, answer_of};
 
@@ -420,4 +420,34 @@ async fn full_stops_waiting_once_no_grouped_store_is_open() {
         !is_marked()
     })
     .await;
+}
+
+/// A link to itself takes the log's name, so the store cannot open the log for its first sync.
+#[tokio::test]
+async fn publishers_repeat_no_shared_commit_whose_sync_could_not_begin() {
+    let folder = tempfile::tempdir().unwrap();
+    let path = |name: &str| folder.path().join(name);
+    let store = open(&path(FILE), Durability::Full).await;
+    store.setup().await.unwrap();
+    let outbox = &store.parts().outbox;
+    let publish = async |n: u64| outbox.append_alone(&fresh(n, 1, |_| None, at(0))).await;
+    publish(0).await.unwrap();
+    let _grouped = open(&path(FILE), Durability::Grouped).await;
+    std::fs::rename(path("bus.db-wal"), path("moved")).unwrap();
+    std::os::unix::fs::symlink("bus.db-wal", path("bus.db-wal")).unwrap();
+    for published in join_all((1..9).map(publish)).await {
+        let error = published.unwrap_err().to_string();
+        assert!(error.contains("only with the same event id"), "{error}");
+    }
+    std::fs::rename(path("moved"), path("bus.db-wal")).unwrap();
+    publish(9).await.unwrap();
+    assert_eq!(store.parts().statistics(at(0)).await.unwrap().pending, 10);
+}
+
+#[tokio::test]
+async fn full_accepts_a_name_that_is_too_long_for_the_marker() {
+    let folder = tempfile::tempdir().unwrap();
+    let store = open(&folder.path().join("x".repeat(245)), Durability::Full).await;
+    store.setup().await.unwrap();
+    commit(&store, 0).await.unwrap();
 }

@@ -54,8 +54,15 @@ async fn a_service() {
     let mut builder = RelayBus::builder(SqliteStore::open(&file).await.unwrap());
     if role.contains("works") {
         for name in std::env::var(HANDLERS).unwrap().split(' ') {
-            builder = builder.handler(counting(name.to_owned()));
+            let handler: Handler = counting(name.to_owned());
+            builder = builder.handler(match name {
+                "limited" => handler.concurrency(1),
+                _ => handler,
+            });
         }
+    }
+    if role.contains("idle") {
+        builder = builder.handler(Handler::raw("idle", &["other.v1"], |_, _| async {}));
     }
     let bus: RelayBus<SqliteStore> = builder.build().unwrap();
     bus.start().await.unwrap();
@@ -166,4 +173,16 @@ async fn each_of_five_handlers_gets_its_share() {
 async fn a_quick_handler_keeps_up_beside_the_backlog_of_a_slow_one() {
     let calls: Vec<i64> = calls("publishes and works", "quick slow", true).await;
     assert!(calls[0] >= EVENTS / 2 && calls[1] > 0, "{calls:?}");
+}
+
+/// If each claim waited behind the publishers, the handler would get one turn in nine.
+#[tokio::test]
+async fn a_handler_with_one_slot_keeps_its_precedence_beside_an_idle_handler() {
+    let calls: Vec<i64> = calls(
+        "publishes and works beside an idle handler",
+        "limited",
+        true,
+    )
+    .await;
+    assert!(calls[0] >= EVENTS / 3, "{calls:?}");
 }

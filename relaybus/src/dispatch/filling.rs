@@ -3,40 +3,59 @@
 //! Otherwise each free slot would take the few events that have just arrived, and pay for a claim and a commit. After a
 //! transaction has begun with less than a batch, the handler is *filling*: no claim includes it. That ends when one of its
 //! transactions ends, when a claim reports a backlog, or after [`MAX_WAIT`]. An idle handler therefore never waits.
+//!
+//! Gathered events run one after another, so a handler does not fill after a transaction that was slow for its size.
 
+use std::collections::HashMap;
 use std::time::Duration;
 
 const MAX_WAIT: Duration = Duration::from_millis(25);
+/// A transaction is slow if it takes longer per event.
+const MAX_QUICK_EVENT: Duration = Duration::from_millis(5);
 
-/// The indexes of the handlers that are filling, each with its deadline on the monotonic clock, earliest first.
+/// Handlers are indexes, and times are monotonic.
 #[derive(Debug, Default)]
-pub(super) struct Filling(Vec<(usize, Duration)>);
+pub(super) struct Filling {
+    /// The handlers that are filling, each with its deadline, earliest first.
+    until: Vec<(usize, Duration)>,
+    /// For each handler, the size of its latest batch that was not full, and whether the last transaction to end was slow.
+    latest: HashMap<usize, (usize, bool)>,
+}
 
 impl Filling {
-    pub(super) fn begin(&mut self, handler: usize, now: Duration) {
-        self.end(handler);
-        self.0.push((handler, now + MAX_WAIT));
+    /// Records that a transaction has begun with only this many `events`.
+    pub(super) fn begun(&mut self, handler: usize, events: usize, now: Duration) {
+        let (size, was_slow) = self.latest.entry(handler).or_default();
+        *size = events;
+        if !*was_slow {
+            self.until.retain(|(one, _)| *one != handler);
+            self.until.push((handler, now + MAX_WAIT));
+        }
     }
 
-    pub(super) fn end(&mut self, handler: usize) {
-        self.0.retain(|(one, _)| *one != handler);
+    /// Records that the handler has freed a slot.
+    pub(super) fn ended(&mut self, handler: usize, took: impl FnOnce() -> Duration) {
+        if let Some((size, was_slow)) = self.latest.get_mut(&handler) {
+            *was_slow = took().div_duration_f64(MAX_QUICK_EVENT) > *size as f64;
+            self.until.retain(|(one, _)| *one != handler);
+        }
     }
 
     pub(super) fn end_all(&mut self) {
-        self.0.clear();
+        self.until.clear();
     }
 
     /// Ends the waits that have reached their deadline, and returns their handlers.
     pub(super) fn expire(&mut self, now: Duration) -> impl Iterator<Item = usize> {
-        let expired: usize = self.0.partition_point(|(_, until)| *until <= now);
-        self.0.drain(..expired).map(|(handler, _)| handler)
+        let expired: usize = self.until.partition_point(|(_, until)| *until <= now);
+        self.until.drain(..expired).map(|(handler, _)| handler)
     }
 
     pub(super) fn handlers(&self) -> impl Iterator<Item = usize> {
-        self.0.iter().map(|(handler, _)| *handler)
+        self.until.iter().map(|(handler, _)| *handler)
     }
 
     pub(super) fn deadline(&self) -> Option<Duration> {
-        self.0.first().map(|(_, until)| *until)
+        self.until.first().map(|(_, until)| *until)
     }
 }

@@ -360,3 +360,16 @@ async fn a_backlog_opens_further_transactions_without_waiting_for_each() {
     pass(ms(26)).await;
     assert_eq!(calls.all(), [[1].as_slice(), &[50; 8]].concat());
 }
+
+#[tokio::test(start_paused = true)]
+async fn the_events_of_a_slow_handler_do_not_gather() {
+    for (first_call, expected) in [(4, [1, 1].as_slice()), (10, &[1, 1, 1])] {
+        let (bus, calls) = in_a_call(first_call).await;
+        pass(ms(100)).await;
+        for key in ["a", "b"] {
+            bus.publish_detached(placed(key, 60_000)).await.unwrap();
+            pass(ms(7)).await;
+        }
+        assert_eq!(calls.all(), expected);
+    }
+}

@@ -8,6 +8,7 @@
 //! | Interleaving | Rule |
 //! | --- | --- |
 //! | A statement or the commit fails | The transaction is rolled back, and each publisher repeats its batch alone. |
+//! | The sync after the commit fails | Each publisher gets that error, and repeats nothing. |
 //! | An id belongs to another event | That statement writes nothing, and only its publisher gets the error. |
 //! | Two batches have the same id | The second statement sees the first one's row, and reports a duplicate. |
 //! | A timer's `max_wait` has passed | That statement writes nothing, and the bus publishes the event in a transaction. |
@@ -24,6 +25,7 @@ use tokio::sync::oneshot;
 use super::{Publisher, STORING, call_of, chunks, is_large};
 use crate::background::lock;
 use crate::sqlite::connection::call::{Call, Outcome};
+use crate::sqlite::connection::log_sync::SyncFailed;
 use crate::sqlite::connection::turns::Role;
 use crate::sqlite::connection::writer::{FinishOnDrop, Writer};
 use crate::sqlite::encoding::args::Binds;
@@ -46,7 +48,7 @@ pub(super) struct SharedCommits {
 struct Queued {
     write: Write,
     /// Dropping this tells the publisher to write its batch alone.
-    outcomes: oneshot::Sender<Vec<Outcome>>,
+    outcomes: oneshot::Sender<Result<Vec<Outcome>, SyncFailed>>,
 }
 
 #[derive(Debug)]
@@ -101,7 +103,7 @@ impl Publisher {
         loop {
             let turn = std::pin::pin!(Arc::clone(&shared.leader).lock_owned());
             let leading = match select(&mut written, turn).await {
-                Either::Left((outcomes, _)) => return Ok(outcomes.ok()),
+                Either::Left((outcomes, _)) => return Ok(outcomes.ok().transpose()?),
                 Either::Right((leading, _)) => leading,
             };
             let publisher: Arc<Self> = Arc::clone(self);
@@ -131,10 +133,13 @@ impl Publisher {
             senders.push(outcomes);
         }
         let writer: &Writer = self.db.connections.writer();
-        let results = writer
-            .run(Role::Foreground, calls)
-            .await
-            .unwrap_or_default();
+        let results = writer.run(Role::Foreground, calls).await;
+        let results: Vec<Result<Vec<Outcome>, SyncFailed>> = match results {
+            Ok(results) => results.into_iter().map(Ok).collect(),
+            Err(error) => (0..count)
+                .filter_map(|_| SyncFailed::of(&error).cloned().map(Err))
+                .collect(),
+        };
         for (sender, outcomes) in senders.into_iter().zip(results) {
             drop(sender.send(outcomes));
         }

@@ -31,7 +31,7 @@ use crate::sqlite::options::Durability;
 const MARKER_SUFFIX: &str = ".relaybus-grouped";
 const LOCK_SUFFIX: &str = ".relaybus-grouped-lock";
 
-type Waiter = oneshot::Sender<Result<(), ErrorKind>>;
+type Waiter = oneshot::Sender<Result<(), SyncFailed>>;
 
 /// One store's syncs of the log.
 #[derive(Debug)]
@@ -45,13 +45,34 @@ pub(crate) struct LogSync {
     failure: Arc<OnceLock<SyncFailed>>,
 }
 
-/// The error of the sync that failed.
+/// A sync has failed, so the commits that waited for it are in doubt.
 #[derive(Clone, Debug)]
-pub(crate) struct SyncFailed(Arc<io::Error>);
+pub(crate) struct SyncFailed {
+    cause: Arc<io::Error>,
+    /// False if the sync could not begin, so that a later one can still succeed.
+    pub(crate) is_lasting: bool,
+}
+
+impl SyncFailed {
+    fn new(cause: io::Error, is_lasting: bool) -> Self {
+        let cause: Arc<io::Error> = Arc::new(cause);
+        Self { cause, is_lasting }
+    }
+
+    pub(crate) fn of(error: &sqlx::Error) -> Option<&Self> {
+        std::error::Error::source(error)?.downcast_ref()
+    }
+}
+
+impl From<SyncFailed> for sqlx::Error {
+    fn from(failure: SyncFailed) -> Self {
+        Self::Configuration(Box::new(failure))
+    }
+}
 
 impl std::fmt::Display for SyncFailed {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        self.0.fmt(f)
+        self.cause.fmt(f)
     }
 }
 
@@ -84,21 +105,18 @@ impl LogSync {
     pub(crate) async fn wait(&self) -> sqlx::Result<()> {
         match self.durability {
             Durability::Grouped => {}
-            Durability::Full if self.marker.try_exists()? => {}
+            Durability::Full if self.marker.exists() => {}
             Durability::Full | Durability::Normal => return self.check(),
         }
-        let synced = self.request()?.await;
-        self.check()?;
-        let synced = synced.map_err(|_| sqlx::Error::WorkerCrashed)?;
-        Ok(synced.map_err(io::Error::from)?)
+        let synced = self
+            .request()
+            .map_err(|error| SyncFailed::new(error, false))?;
+        Ok(synced.await.map_err(|_| sqlx::Error::WorkerCrashed)??)
     }
 
     /// Fails if a sync has ever failed.
     pub(crate) fn check(&self) -> sqlx::Result<()> {
-        match self.failure.get() {
-            Some(failure) => Err(sqlx::Error::Configuration(Box::new(failure.clone()))),
-            None => Ok(()),
-        }
+        Ok(self.failure.get().cloned().map_or(Ok(()), Err)?)
     }
 
     /// Ends the thread and closes its descriptor, once the current waiters have their sync.
@@ -106,7 +124,7 @@ impl LogSync {
         *lock(&self.thread) = None;
     }
 
-    fn request(&self) -> io::Result<oneshot::Receiver<Result<(), ErrorKind>>> {
+    fn request(&self) -> io::Result<oneshot::Receiver<Result<(), SyncFailed>>> {
         let (waiter, synced) = oneshot::channel();
         match &mut *lock(&self.thread) {
             Some(thread) => drop(thread.send(waiter)),
@@ -128,15 +146,17 @@ impl LogSync {
                 let exclusive = removes_marker.then(|| File::open(beside(&database, LOCK_SUFFIX)));
                 let exclusive =
                     exclusive.and_then(|file| file.ok().filter(|file| file.try_lock().is_ok()));
-                let opened = reopen(&mut log, &database).map_err(|error| error.kind());
+                let opened =
+                    reopen(&mut log, &database).map_err(|error| SyncFailed::new(error, false));
                 if let Some(Err(error)) = log.as_ref().map(File::sync_data) {
-                    failure.get_or_init(|| SyncFailed(Arc::new(error)));
+                    failure.get_or_init(|| SyncFailed::new(error, true));
                 }
-                if exclusive.is_some() && opened.is_ok() && failure.get().is_none() {
+                let synced = failure.get().cloned().map_or(opened, Err);
+                if exclusive.is_some() && synced.is_ok() {
                     drop(std::fs::remove_file(beside(&database, MARKER_SUFFIX)));
                 }
                 for waiter in group {
-                    let _ = waiter.send(opened);
+                    let _ = waiter.send(synced.clone());
                 }
             }
         })?;

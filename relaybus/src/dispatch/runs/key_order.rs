@@ -123,7 +123,7 @@ impl Runs {
         let deliveries: usize = runs.iter().map(|(_, run)| run.deliveries.len()).sum();
         let is_transactional = runs.iter().any(|(active, _)| active.spec.transactional);
         if is_transactional && deliveries < size && !self.cx.assignment.is_manual {
-            self.filling.begin(handler, self.cx.monotonic());
+            self.filling.begun(handler, deliveries, self.cx.monotonic());
         }
         let share = size.max(deliveries.div_ceil(slots));
         let mut runs = runs.into_iter().peekable();
@@ -221,7 +221,8 @@ impl Runs {
         };
         let frees_slot: bool = self.in_flight.occupied() < occupied;
         if frees_slot {
-            self.filling.end(ended.handler);
+            let took = |began: Duration| self.cx.monotonic().saturating_sub(began);
+            (self.filling).ended(ended.handler, || ended.began.map_or_default(took));
         }
         notify(&ended, self);
         // The runs of a shared slot unblock their keys together, so that the held runs can share a slot too.

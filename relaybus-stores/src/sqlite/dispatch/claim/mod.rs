@@ -210,7 +210,7 @@ impl Sessions {
             Durability::Full
         };
         // Going first after each publish would claim one event at a time. In line, a cycle claims what the writers ahead of it publish.
-        let role: Role = match may_be_undone && !session.last_claim.was_cut {
+        let role: Role = match may_be_undone && plan.is_some() && !session.last_claim.was_cut {
             true => Role::Background,
             false => Role::Cycle,
         };
@@ -258,7 +258,7 @@ impl Sessions {
             session.last_claim = LastClaim {
                 has_keys: keyed || (session.last_claim.has_keys && found == 0),
                 runs: found,
-                was_cut: found >= plan.limit,
+                was_cut: claim.is_cut(plan),
                 average_bytes: bytes / claim.heads.len().max(1),
             };
             turn.more |= found >= plan.limit || !claim.unreadable.is_empty();

@@ -29,6 +29,14 @@ pub(super) struct Claim {
 }
 
 impl Claim {
+    /// Whether the claim has reached its own limit, or that of a handler or of a run.
+    pub(super) fn is_cut(&self, plan: &ClaimPlan<'_>) -> bool {
+        let heads_of = |id: &HandlerId| self.heads.iter().filter(|one| one.handler == *id).count();
+        self.heads.len() + self.unreadable.len() >= plan.limit
+            || (plan.handlers.iter()).any(|slots| heads_of(&slots.handler) >= slots.limit)
+            || (self.followers.values()).any(|run| run.len() + 1 >= plan.run_length)
+    }
+
     fn add_follower(&mut self, follower: ClaimedRow) {
         if let Some(key) = follower.key.clone() {
             let run = self.followers.entry((follower.handler.clone(), key));

@@ -46,7 +46,7 @@ pub(crate) struct LastClaim {
     pub(crate) has_keys: bool,
     /// The number of runs that the last claim found.
     pub(crate) runs: usize,
-    /// Whether it found as many as it was allowed, so that more may be due.
+    /// Whether it reached a limit, so that more may be due.
     pub(crate) was_cut: bool,
     /// The average size of the heads' payloads and headers in the last claim, in bytes.
     pub(crate) average_bytes: usize,
