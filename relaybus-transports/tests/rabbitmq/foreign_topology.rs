@@ -220,6 +220,8 @@ async fn dead_lettering_works_while_the_externally_managed_exchange_is_missing()
 async fn a_failed_redeclaration_is_reported() {
     let rig = Rig::new();
     let (transport, _heard) = listening(rig.options().redeclare_interval(SOON)).await;
+    // A consumer that is still starting would fail on the replaced queue too.
+    until("the consumer has started", async || transport.is_ready()).await;
     let mut owner = None;
     until("the queue is replaced", async || {
         rig.delete_queue(".dead").await;
