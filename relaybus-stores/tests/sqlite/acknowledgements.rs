@@ -110,6 +110,14 @@ async fn open(path: &Path, durability: Durability) -> SqliteStore {
     builder.build().await.unwrap()
 }
 
+/// A grouped store that has created the marker.
+async fn marking(path: &Path) -> SqliteStore {
+    let grouped = open(path, Durability::Grouped).await;
+    let empty = grouped.begin(&TransactionOptions::default()).await.unwrap();
+    empty.commit().await.unwrap();
+    grouped
+}
+
 async fn connect(path: &Path) -> SqliteConnection {
     let options = SqliteConnectOptions::new().filename(path);
     options.connect().await.unwrap()
@@ -196,7 +204,7 @@ async fn commit(store: &SqliteStore, n: u64) -> Result {
 
 /// Leaves what a grouped process leaves if it is killed between its commit of event `n` and its sync.
 async fn commit_and_die(unsynced: &SqliteStore, n: u64) {
-    let _marks_the_file = open(unsynced.path(), Durability::Grouped).await;
+    let _marks_the_file = marking(unsynced.path()).await;
     commit(unsynced, n).await.unwrap();
 }
 
@@ -410,7 +418,7 @@ async fn full_stops_waiting_once_no_grouped_store_is_open() {
     let full = open(&path, Durability::Full).await;
     full.setup().await.unwrap();
     assert!(!is_marked());
-    let grouped = open(&path, Durability::Grouped).await;
+    let grouped = marking(&path).await;
     commit(&full, 0).await.unwrap();
     assert!(is_marked());
     drop(grouped);
@@ -432,7 +440,7 @@ async fn publishers_repeat_no_shared_commit_whose_sync_could_not_begin() {
     let outbox = &store.parts().outbox;
     let publish = async |n: u64| outbox.append_alone(&fresh(n, 1, |_| None, at(0))).await;
     publish(0).await.unwrap();
-    let _grouped = open(&path(FILE), Durability::Grouped).await;
+    let _grouped = marking(&path(FILE)).await;
     std::fs::rename(path("bus.db-wal"), path("moved")).unwrap();
     std::os::unix::fs::symlink("bus.db-wal", path("bus.db-wal")).unwrap();
     for published in join_all((1..9).map(publish)).await {

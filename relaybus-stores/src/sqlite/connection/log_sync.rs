@@ -22,7 +22,7 @@ use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, OnceLock, mpsc};
 
-use tokio::sync::oneshot;
+use tokio::sync::{OnceCell, oneshot};
 
 use super::files::{beside, is_linked, open_lock_file, thread_name};
 use crate::background::{lock, spawn_blocking};
@@ -39,7 +39,7 @@ pub(crate) struct LogSync {
     database: Arc<PathBuf>,
     marker: PathBuf,
     durability: Durability,
-    _shared_lock: Option<File>,
+    shared_lock: OnceCell<File>,
     /// Dropping this ends the thread.
     thread: Mutex<Option<mpsc::Sender<Waiter>>>,
     failure: Arc<OnceLock<SyncFailed>>,
@@ -79,26 +79,35 @@ impl std::fmt::Display for SyncFailed {
 impl std::error::Error for SyncFailed {}
 
 impl LogSync {
-    pub(crate) async fn new(database: Arc<PathBuf>, durability: Durability) -> io::Result<Self> {
-        let marker: PathBuf = beside(&database, MARKER_SUFFIX);
-        let mut shared_lock: Option<File> = None;
-        if durability == Durability::Grouped {
-            let (lock_path, marker) = (beside(&database, LOCK_SUFFIX), marker.clone());
-            let marked = spawn_blocking(move || -> io::Result<File> {
-                let file: File = open_lock_file(&lock_path)?;
-                file.lock_shared()?;
-                open_lock_file(&marker).map(|_| file)
-            });
-            shared_lock = Some(marked.await??);
-        }
-        Ok(Self {
+    pub(crate) fn new(database: Arc<PathBuf>, durability: Durability) -> Self {
+        Self {
+            marker: beside(&database, MARKER_SUFFIX),
             database,
-            marker,
             durability,
-            _shared_lock: shared_lock,
+            shared_lock: OnceCell::new(),
             thread: Mutex::default(),
             failure: Arc::default(),
-        })
+        }
+    }
+
+    /// Must succeed before each commit. A grouped store creates the marker before its first.
+    pub(crate) async fn before_commit(&self) -> sqlx::Result<()> {
+        if self.durability == Durability::Grouped {
+            let marked = self.shared_lock.get_or_try_init(async || {
+                let (lock_path, marker) =
+                    (beside(&self.database, LOCK_SUFFIX), self.marker.clone());
+                let marked = spawn_blocking(move || -> io::Result<File> {
+                    let file: File = open_lock_file(&lock_path)?;
+                    file.lock_shared()?;
+                    open_lock_file(&marker).map(|_| file)
+                });
+                marked.await?
+            });
+            marked
+                .await
+                .map_err(|error| SyncFailed::new(error, false))?;
+        }
+        self.check()
     }
 
     /// Returns once every commit that the caller has made or read is durable. With `Durability::Normal`, it returns at once.
@@ -115,7 +124,7 @@ impl LogSync {
     }
 
     /// Fails if a sync has ever failed.
-    pub(crate) fn check(&self) -> sqlx::Result<()> {
+    fn check(&self) -> sqlx::Result<()> {
         Ok(self.failure.get().cloned().map_or(Ok(()), Err)?)
     }
 

@@ -136,6 +136,7 @@ impl Schema {
     }
 
     async fn create(&self, connection: &mut SqliteConnection) -> Result<(), sqlx::Error> {
+        self.connections.log().before_commit().await?;
         let began = instant();
         let permit = self.connections.gate().enter(Role::Foreground).await;
         // `PRAGMA application_id` marks a file as created by relaybus, so only a file without any tables gets it. It is
