@@ -62,7 +62,7 @@ async fn a_service() {
         }
     }
     if role.contains("idle") {
-        builder = builder.handler(Handler::raw("idle", &["other.v1"], |_, _| async {}));
+        builder = builder.handler(Handler::raw("idle", ["other.v1"], |_, _| async {}));
     }
     let bus: RelayBus<SqliteStore> = builder.build().unwrap();
     bus.start().await.unwrap();
