@@ -4,7 +4,8 @@
 //! **Invariant:** nothing that the bus acknowledges, hands to a handler or reports as done depends on a commit that a power
 //! failure can undo. The store first waits for a sync that *began after* it wrote or read. That sync covers the earlier commits
 //! of every process, and SQLite recovers the log in order. These wait:
-//! - Every commit of the store, even one that wrote nothing, because its caller may have found a duplicate.
+//! - Every commit of the store, even one that wrote nothing, because its caller may have found a duplicate. The exception is a
+//!   dispatch cycle that only renews its lease, or finds nothing to claim for transactional handlers.
 //! - A claim that returns deliveries, the lookup of a lease, and admin queries, on which `wait_for` and `until_idle` rely.
 //! - A duplicate in the application's own transaction, whose commit does not sync unless it has written.
 //!

@@ -39,7 +39,7 @@ const MAX_USAGE: Duration = Duration::from_secs(1);
 pub(crate) enum Role {
     /// A transaction of the handler whose id has this hash.
     Handler(u64),
-    /// A dispatch cycle that completes deliveries, claims for a handler without a transaction, or works off a backlog.
+    /// A dispatch cycle. One that only claims for transactional handlers without a backlog is [`Role::Background`] instead.
     Cycle,
     /// The store's other work, such as a purge.
     Background,
