@@ -34,7 +34,7 @@ pub(super) fn started(
     let ago: Duration = began.map_or(Duration::ZERO, |began| {
         engine.clock.monotonic().saturating_sub(began)
     });
-    let now = engine.now().before(ago);
+    let now = engine.time.now().before(ago);
     for claimed in deliveries {
         spec.meter.waited(now.since(claimed.lease.due_at), weight);
         let report = HandlerStarted {

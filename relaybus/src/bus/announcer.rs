@@ -23,7 +23,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
-use tokio::sync::Mutex;
+use tokio::sync::{Mutex, Notify};
 
 use super::RelayBus;
 use crate::clock::Timestamp;
@@ -53,18 +53,22 @@ const MAX_QUEUE_WAIT: Duration = Duration::from_secs(3);
 const CURSOR_LAG: Duration = Duration::from_secs(600);
 
 pub(super) struct Announcer {
+    /// Publishes the announcements.
     engine: Arc<Engine>,
+    /// Asks for a pass before the next regular one.
+    wake: Arc<Notify>,
     /// The stored times once they are read, and the number of passes. The lock lets one pass run at a time.
     memory: Mutex<(Option<Announced>, usize)>,
 }
 
 impl Announcer {
     /// Returns `None` for a bus that has no handler or route for the announcements.
-    pub(super) fn of(engine: &Arc<Engine>) -> Option<Arc<Self>> {
+    pub(super) fn of(engine: &Arc<Engine>, wake: Arc<Notify>) -> Option<Arc<Self>> {
         let is_wanted: bool = !engine.handlers.of(&DeadLettered::TYPE).is_empty();
         is_wanted.then(|| {
             Arc::new(Self {
                 engine: engine.clone(),
+                wake,
                 memory: Mutex::default(),
             })
         })
@@ -74,8 +78,7 @@ impl Announcer {
         let engine: &Engine = &self.engine;
         loop {
             engine.clock.sleep(MIN_PAUSE).await;
-            let died = engine.dead_letters.notified();
-            engine.timeout(INTERVAL, died).await;
+            engine.clock.timeout(INTERVAL, self.wake.notified()).await;
             if let Some(error) = self.pass().await.map_or_else(Some, |pass| pass.error) {
                 engine.observers.failure(Stage::Announce, &error);
             }
@@ -93,7 +96,8 @@ impl Announcer {
             return Ok(times);
         }
         let store = self.engine.store.state();
-        let initial: Timestamp = (self.engine.asked_now().await?).before(Duration::from_secs(1));
+        let initial: Timestamp =
+            (self.engine.time.asked_now().await?).before(Duration::from_secs(1));
         (store.save(StateKind::Announced, "", &initial, Existing::Keep)).await?;
         Ok(times.insert(Announced::read(store, initial).await?))
     }
@@ -108,7 +112,7 @@ impl Announcer {
 
     async fn pass(&self) -> Result<Pass<'_>> {
         let (engine, (times, passes)) = (&*self.engine, &mut *self.memory.lock().await);
-        let (times, now) = (self.loaded(times).await?, engine.asked_now().await?);
+        let (times, now) = (self.loaded(times).await?, engine.time.asked_now().await?);
         let mut pass = Pass {
             engine,
             now,
@@ -120,7 +124,7 @@ impl Announcer {
         };
         pass.announce_from(times.floor).await?;
         *passes = passes.wrapping_add(1);
-        pass.queue_for_keys(*passes).await?;
+        pass.queue_for_keys(*passes, &self.wake).await?;
         times.advance(engine.store.state(), pass.cursor).await?;
         Ok(pass)
     }
@@ -254,7 +258,7 @@ impl Pass<'_> {
         }
     }
 
-    async fn queue_for_keys(&mut self, first: usize) -> Result {
+    async fn queue_for_keys(&mut self, first: usize, wake: &Notify) -> Result {
         let mut busy: Vec<Vec<Death>> = std::mem::take(&mut self.busy);
         let first: usize = first.checked_rem(busy.len()).unwrap_or(0);
         busy.rotate_left(first);
@@ -266,18 +270,15 @@ impl Pass<'_> {
             }
             // The key's later deaths were skipped too, and need another pass.
             self.has_progressed = true;
-            self.engine.dead_letters.notify_one();
+            wake.notify_one();
         }
         Ok(())
     }
 
     /// Announces the deaths in one transaction. It waits for their keys before it locks their dead letters.
     async fn commit(&mut self, deaths: &[Death], lock_timeout: Duration) -> Result<Outcome> {
-        let (engine, now, began) = (
-            self.engine,
-            self.engine.now(),
-            self.engine.clock.monotonic(),
-        );
+        let (engine, store) = (self.engine, &self.engine.store);
+        let (now, began) = (engine.time.now(), engine.clock.monotonic());
         let events = deaths.iter().filter_map(|death| death.event.clone());
         let events = events.map(|event| NewEvent {
             due_at: now,
@@ -285,14 +286,9 @@ impl Pass<'_> {
         });
         let mut batch = AppendBatch::new(events.collect(), now);
         let letters: Vec<&Delivery> = deaths.iter().map(|death| &death.dead).collect();
-        let mut transaction = begin_for_timers(&engine.store, Some(lock_timeout)).await?;
+        let mut transaction = begin_for_timers(store, Some(lock_timeout)).await?;
         let marked: Result<bool> = match engine.append_in(&mut transaction, &mut batch, &[]).await {
-            Ok(()) => {
-                engine
-                    .store
-                    .mark_announced(&mut transaction, &letters)
-                    .await
-            }
+            Ok(()) => store.mark_announced(&mut transaction, &letters).await,
             Err(error) => Err(error),
         };
         if !matches!(marked, Ok(true)) {

@@ -12,7 +12,7 @@ use crate::catalog::{check_routes, declare_wire_types};
 use crate::clock::SystemClock;
 use crate::dispatch::{ProcessDispatchers, Shared};
 use crate::engine::{
-    Engine, Given, Handlers, StoreAnswers, StoreTime, Surroundings, assemble, is_left_out,
+    Engine, Given, Handlers, StoreAnswers, StoreClock, Surroundings, assemble, is_left_out,
     unknown_names,
 };
 use crate::error::{Error, Result};
@@ -116,16 +116,20 @@ impl<S: EventStore> RelayBusBuilder<S> {
             shared.process_dispatchers = ProcessDispatchers::of_this_process();
         }
         let dispatchers = Watchers::default();
-        let engine = Arc::new(Engine {
+        let time = Arc::new(StoreClock {
             store: AnyStore::new(store.clone()),
+            clock: (self.clock).unwrap_or_else(|| Arc::new(SystemClock::default())),
+            estimate: Default::default(),
+        });
+        let engine = Arc::new(Engine {
+            store: time.store.clone(),
             sharer: Sharer::join(store.parts().share.as_ref()),
             options: self.options,
             handlers,
             subscribers: Default::default(),
             transports,
-            clock: self
-                .clock
-                .unwrap_or_else(|| Arc::new(SystemClock::default())),
+            clock: time.clock.clone(),
+            time,
             chance: self.chance,
             ids: EventIds::default(),
             id_maker: self.id_maker,
@@ -143,13 +147,11 @@ impl<S: EventStore> RelayBusBuilder<S> {
             store_answers: StoreAnswers::default(),
             warned_unrouted: std::sync::Mutex::default(),
             transactions: Default::default(),
-            dead_letters: tokio::sync::Notify::new(),
             compare_health: Default::default(),
             schedule_problems: Default::default(),
             warned_received: std::sync::Mutex::default(),
             warned_relabelled: std::sync::Mutex::default(),
             commit_polls: Arc::default(),
-            store_time: StoreTime::default(),
             worker_id: OnceLock::new(),
         });
         let lifecycle = Lifecycle::new(

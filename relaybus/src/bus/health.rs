@@ -136,10 +136,10 @@ impl Engine {
     pub(super) async fn ask_the_store(&self) -> Result<bool> {
         let sent = self.clock.monotonic();
         let query = self.store.outbox().server_time();
-        let told = self.timeout(STORE_TIMEOUT, query).await;
+        let told = self.clock.timeout(STORE_TIMEOUT, query).await;
         let told = told.unwrap_or_else(|| Err(silent()));
         if let Ok(Some(told)) = told {
-            self.store_time.learn(sent, told, self.clock.monotonic());
+            self.time.estimate.learn(sent, told, self.clock.monotonic());
         }
         let answer = told.map(|time| time.is_some());
         match answer {
@@ -154,7 +154,7 @@ impl Engine {
     pub(super) async fn try_the_store(&self) {
         let query = EventQuery::all().limit(1);
         let read = self.store.admin().list_events(&query);
-        if let Some(Ok(_)) = self.timeout(STORE_TIMEOUT, read).await {
+        if let Some(Ok(_)) = self.clock.timeout(STORE_TIMEOUT, read).await {
             self.store_answers.answered(self.clock.monotonic());
         }
     }
@@ -168,12 +168,12 @@ impl Engine {
             // store that is slow.
             let counted = task::spawn(async move {
                 let _guard = guard;
-                let count = engine.store.parts().statistics(engine.now());
-                engine.timeout(COUNT_TIMEOUT, count).await
+                let count = engine.store.parts().statistics(engine.time.now());
+                engine.clock.timeout(COUNT_TIMEOUT, count).await
             });
             counted.await.ok().flatten()
         };
-        self.timeout(STORE_TIMEOUT, counting).await.flatten()
+        self.clock.timeout(STORE_TIMEOUT, counting).await.flatten()
     }
 }
 
@@ -262,7 +262,7 @@ impl Lifecycle {
                 (None, Ok(_)) => (None, None),
             };
             let ready = self.is_ready();
-            let lag = statistics.map(|statistics| statistics.lag(engine.now()));
+            let lag = statistics.map(|statistics| statistics.lag(engine.time.now()));
             Health {
                 status: if ready && error.is_none() {
                     HealthStatus::Up

@@ -84,9 +84,9 @@ impl Lifecycle {
     ) -> Self {
         Self {
             timers: Arc::default(),
-            purger: Purger::new(engine.clone()),
+            purger: Purger::new(&engine),
             manual: worker::Manual::of(&engine),
-            announcer: Announcer::of(&engine),
+            announcer: Announcer::of(&engine, dispatchers.dead_letters.clone()),
             engine,
             declarations,
             provided,
@@ -246,7 +246,7 @@ impl Lifecycle {
         } else {
             engine.store.backend().verify().await?;
         }
-        engine.asked_now().await?;
+        engine.time.asked_now().await?;
         engine.reload_subscriptions().await?;
         self.warn().await;
         let first_purge = Box::pin(self.purger.announce_retention()).await;

@@ -97,7 +97,7 @@ impl Engine {
             .map(|received| &received.event.event_type)
             .collect();
         let dropped = self.dropped_types(&types).await?;
-        let now = self.now();
+        let now = self.time.now();
         let mut events = Vec::with_capacity(batch.len());
         // `Accepted` holds the place of the store's answer.
         let mut answers: Answers = Vec::with_capacity(batch.len());

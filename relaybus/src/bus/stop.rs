@@ -7,7 +7,6 @@
 //! ```
 
 use std::sync::Arc;
-use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use futures_util::future::{join, join_all};
@@ -151,10 +150,11 @@ impl Stop {
         if let Some(reporting) = reporting {
             // Figures are not worth a forced close.
             let limit: Duration = (left() / 4).min(Duration::from_secs(1));
-            engine.timeout(limit, reporting.stop()).await;
+            engine.clock.timeout(limit, reporting.stop()).await;
         }
-        if engine.erases_payloads() || engine.finished_events.erasers.load(Relaxed) > 0 {
-            let erased = engine.timeout(left() / 2, lifecycle.purger.erase_finished());
+        if lifecycle.purger.has_erasures() {
+            let erasing = lifecycle.purger.erase_finished();
+            let erased = engine.clock.timeout(left() / 2, erasing);
             ended_by(&lifecycle, erased, |times| times.deadline).await;
         }
         let closed = close(&lifecycle).await;
@@ -246,7 +246,7 @@ async fn ended_by<F: Future>(
             time(&times.borrow_and_update()).saturating_sub(engine.clock.monotonic());
         tokio::select! {
             biased;
-            ended = engine.timeout(left, &mut ending) => return ended.is_some(),
+            ended = engine.clock.timeout(left, &mut ending) => return ended.is_some(),
             _ = times.changed() => {}
         }
     }
@@ -254,9 +254,11 @@ async fn ended_by<F: Future>(
 
 async fn close_all(engine: Arc<Engine>) {
     for transport in engine.transports.values() {
-        engine.report_error(Stage::Stop, transport.close().await);
+        let closed = transport.close().await;
+        engine.observers.report(Stage::Stop, closed);
     }
     if engine.sharer.leave() {
-        engine.report_error(Stage::Stop, engine.store.backend().close().await);
+        let closed = engine.store.backend().close().await;
+        engine.observers.report(Stage::Stop, closed);
     }
 }

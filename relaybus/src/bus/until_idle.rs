@@ -115,9 +115,9 @@ impl Lifecycle {
             return Ok(most == Some(Remaining::Unseen));
         }
         let store = engine.store.admin();
-        let (now, steady) = (engine.now(), engine.clock.monotonic());
+        let (now, steady) = (engine.time.now(), engine.clock.monotonic());
         let sessions = store.sessions(now, Timestamp::EPOCH.after(steady)).await?;
-        let margin = engine.now().since(now) + EXPIRY_MARGIN;
+        let margin = engine.time.now().since(now) + EXPIRY_MARGIN;
         let own = self.dispatchers.bus_sessions.beside(usize::MAX);
         let mut has_live_owners = HashMap::new();
         for session in &sessions {

@@ -98,6 +98,7 @@ fn boxed<'a>(
         let expired = async {
             engine.clock.sleep(timeout).await;
             engine
+                .clock
                 .timeout(FIRST_CHECK_TIMEOUT, checked.notified())
                 .await;
         };

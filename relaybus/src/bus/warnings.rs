@@ -99,7 +99,7 @@ pub(super) async fn warn_about_unknown_handlers(engine: &Engine) {
     let known = engine.subscribers.known();
     let is_subscribed = |id: &HandlerId| known.subscriptions.iter().any(|one| one.handler == *id);
     // Counting is bounded, so that a large backlog does not delay the start. A role that only publishes cannot count.
-    let queues = engine.store.admin().queues(Counting::Bounded, engine.now());
+    let queues = (engine.store.admin()).queues(Counting::Bounded, engine.time.now());
     let backlogs: BTreeMap<HandlerId, u64> = (queues.await.into_iter().flatten())
         .map(|queue| (queue.handler, (queue.waiting + queue.later).number()))
         .filter(|(_, unfinished)| *unfinished > 0)
@@ -124,7 +124,7 @@ pub(super) async fn warn_about_unknown_handlers(engine: &Engine) {
 pub(super) async fn warn_about_the_database(engine: &Engine) {
     let store = engine.store.admin();
     // A check that fails must not prevent the start.
-    let problems = store.database_problems(engine.now()).await;
+    let problems = store.database_problems(engine.time.now()).await;
     for problem in problems.unwrap_or_default() {
         tracing::warn!(
             "{}. {}",

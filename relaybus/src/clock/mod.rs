@@ -156,6 +156,17 @@ pub trait Clock: Send + Sync + 'static {
     fn __ignored_by_store(&self, _store: &'static str) {}
 }
 
+impl dyn Clock {
+    /// Awaits `work`, or drops it and returns `None` once `limit` has passed. It polls `work` at least once.
+    pub(crate) async fn timeout<F: Future>(&self, limit: Duration, work: F) -> Option<F::Output> {
+        tokio::select! {
+            biased;
+            done = work => Some(done),
+            () = self.sleep(limit) => None,
+        }
+    }
+}
+
 /// The operating system's clock and tokio's timers.
 ///
 /// When tokio's time is paused (`tokio::time::pause`), this clock's monotonic time and timers are virtual.

@@ -148,7 +148,7 @@ impl Election {
     ) -> SessionList {
         let engine = self.cx.engine.clone();
         let steady: Timestamp = Timestamp::EPOCH.after(engine.clock.monotonic());
-        let read = engine.store.admin().sessions(engine.now(), steady);
+        let read = engine.store.admin().sessions(engine.time.now(), steady);
         let sessions = match unless_stopping(phase, read).await {
             Some(Ok(all)) => Some(all),
             Some(Err(error)) => {

@@ -79,7 +79,8 @@ impl ManualRuns {
     pub(super) async fn abandoned_ended(&self, engine: &Engine) {
         let is_abandoned = |run: &ManualRun| run.abandoned.is_cancelled();
         let limit = engine.options.dispatcher.poll_interval;
-        engine.timeout(limit, self.none_left(is_abandoned)).await;
+        let ended = self.none_left(is_abandoned);
+        engine.clock.timeout(limit, ended).await;
     }
 
     async fn none_left(&self, of: impl Fn(&ManualRun) -> bool) {

@@ -66,7 +66,7 @@ impl Session {
 
     /// Returns the name of the session, if it could be opened.
     pub(super) async fn open(&mut self, claims: &mut Claims) -> Option<String> {
-        let now = match self.cx.engine.asked_now().await {
+        let now = match self.cx.engine.time.asked_now().await {
             Ok(now) => now,
             Err(error) => {
                 self.failed(Stage::Claim, error, claims);
@@ -174,7 +174,7 @@ impl Session {
         pending: &Completions,
     ) -> Result<Vec<Settled>> {
         let mut store = self.store.take().ok_or(Error::SessionLost)?;
-        let statement = store.settle(settlements, self.cx.engine.now());
+        let statement = store.settle(settlements, self.cx.engine.time.now());
         let answer = self.answered(statement, runs, pending).await;
         self.store = (!matches!(answer, Err(Error::SessionLost))).then_some(store);
         answer
@@ -291,7 +291,7 @@ impl Session {
         let Some(session) = self.store.take() else {
             return;
         };
-        if let Err(error) = session.close(self.cx.engine.now()).await {
+        if let Err(error) = session.close(self.cx.engine.time.now()).await {
             self.cx.engine.observers.failure(Stage::Stop, &error);
         }
     }

@@ -22,6 +22,8 @@ pub(crate) struct Shared {
     pub(super) rate_limits: KnownLimits,
     /// Handlers that have been running for longer than the lease duration.
     pub(crate) overdue: Overdue,
+    /// Notified when a dispatcher has dead-lettered a delivery.
+    pub(crate) dead_letters: std::sync::Arc<tokio::sync::Notify>,
     /// The running `run_once` and `drain` calls.
     pub(crate) manual_runs: ManualRuns,
 }

@@ -11,7 +11,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use tokio::sync::Notify;
 
-use super::{Engine, RetainPayloads};
+use super::Engine;
 use crate::event::{EventId, HandlerId};
 use crate::panics::lock;
 use crate::store::DeliveryId;
@@ -61,7 +61,7 @@ impl Engine {
     /// Records that a delivery of the event has completed or has been dead-lettered.
     pub(crate) fn delivery_finished(&self, handler: &HandlerId, event: &EventId) {
         let finished: &FinishedEvents = &self.finished_events;
-        if self.erases_payloads() {
+        if self.options.retention.erases_payloads() {
             finished.add(event);
         }
         let mut watched = lock(&finished.watched);
@@ -69,11 +69,5 @@ impl Engine {
             finished.erasers.fetch_add(1, Ordering::Relaxed);
             finished.full.notify_one();
         }
-    }
-
-    /// Whether this bus collects the events that it finishes, in order to erase them.
-    pub(crate) fn erases_payloads(&self) -> bool {
-        let own = self.options.retention.payloads;
-        own.is_some_and(|keep| keep != RetainPayloads::All)
     }
 }

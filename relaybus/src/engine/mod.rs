@@ -34,6 +34,7 @@ mod wake;
 
 pub use crate::event::envelope::DEFAULT_SOURCE;
 pub(crate) use appending::Appending;
+pub(crate) use erasing::FinishedEvents;
 pub(crate) use forgotten::{is_left_out, unknown_names};
 pub(crate) use handler_health::HandlerHealth;
 pub use handlers::HandlerInfo;
@@ -46,7 +47,7 @@ pub(crate) use payload_keys::{MAX_WARNED_TYPES, implicit_key};
 pub(crate) use registration::{Given, Surroundings, assemble};
 pub(crate) use retention::{DEFAULTS, Records, Retention};
 pub(crate) use store_answers::StoreAnswers;
-pub(crate) use store_time::StoreTime;
+pub(crate) use store_time::StoreClock;
 pub(crate) use subscribers::Known;
 pub(crate) use takers::Origin;
 pub(crate) use timer_body::TimerBody;
@@ -60,10 +61,10 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 
-use crate::clock::{Clock, Timestamp};
-use crate::error::{Error, Result};
+use crate::clock::Clock;
+use crate::error::Error;
 use crate::event::{EventId, EventIds, EventType, HandlerId};
-use crate::observe::{Interest, Observers, PublishFinished, Stage};
+use crate::observe::{Interest, Observers, PublishFinished};
 use crate::panics::lock;
 use crate::retry::RetryPolicy;
 use crate::seal::Sealer;
@@ -73,7 +74,6 @@ use crate::text::Escaped;
 use crate::trace::Tracer;
 use crate::transport::Transport;
 use after_commit::CommitPolls;
-use erasing::FinishedEvents;
 use subscribers::Subscribers;
 use transaction_health::TransactionHealth;
 
@@ -83,6 +83,7 @@ pub(crate) type IdMaker = Arc<dyn Fn() -> EventId + Send + Sync>;
 /// The shared state of a bus.
 pub(crate) struct Engine {
     pub(crate) store: AnyStore,
+    pub(crate) time: Arc<StoreClock>,
     /// This bus's membership among the buses that share the store. The last one to leave closes the store.
     pub(crate) sharer: Sharer,
     pub(crate) options: BusOptions,
@@ -96,7 +97,7 @@ pub(crate) struct Engine {
     pub(crate) observers: Observers,
     pub(crate) tracer: Option<Arc<dyn Tracer>>,
     pub(crate) sealer: Option<Box<dyn Sealer>>,
-    pub(crate) finished_events: FinishedEvents,
+    pub(crate) finished_events: Arc<FinishedEvents>,
     pub(crate) waiters: Waiters,
     pub(crate) middleware: Option<Middleware>,
     /// Wakes the dispatchers of the running bus.
@@ -113,8 +114,6 @@ pub(crate) struct Engine {
     pub(crate) transactions: TransactionHealth,
     /// Asks the reporter to state which handlers are failing, and to compare that with the other workers.
     pub(crate) compare_health: tokio::sync::Notify,
-    /// Notified when this bus has dead-lettered a delivery.
-    pub(crate) dead_letters: tokio::sync::Notify,
     /// Why recurring events cannot be published, by the name of the schedule.
     pub(crate) schedule_problems: Mutex<BTreeMap<String, String>>,
     pub(crate) warned_unrouted: Mutex<HashSet<EventType>>,
@@ -122,7 +121,6 @@ pub(crate) struct Engine {
     /// Routes, each with a former name that it has sent under the present one.
     pub(crate) warned_relabelled: Mutex<HashSet<(HandlerId, EventType)>>,
     pub(crate) commit_polls: Arc<CommitPolls>,
-    pub(crate) store_time: StoreTime,
     pub(crate) worker_id: OnceLock<String>,
 }
 
@@ -136,40 +134,6 @@ impl fmt::Debug for Engine {
 }
 
 impl Engine {
-    /// The time that decides whether a delivery is due: the store's time if it has its own clock, and otherwise this
-    /// machine's wall-clock time.
-    pub(crate) fn now(&self) -> Timestamp {
-        if self.store_time.is_known() {
-            self.store_time.now(self.clock.monotonic())
-        } else {
-            self.clock.now()
-        }
-    }
-
-    /// Like [`Engine::now`], but first queries the store's time if the last reading is stale. For callers that do not
-    /// receive the store's time with each dispatch cycle.
-    pub(crate) async fn asked_now(&self) -> Result<Timestamp> {
-        self.now_from(async { self.store.outbox().server_time().await })
-            .await
-    }
-
-    /// Like [`Engine::asked_now`], with the caller's query.
-    pub(crate) async fn now_from(
-        &self,
-        query: impl Future<Output = Result<Option<Timestamp>>>,
-    ) -> Result<Timestamp> {
-        let sent = self.clock.monotonic();
-        if !self.store_time.is_fresh(sent)
-            && let Some(told) = query.await?
-        {
-            self.store_time.learn(sent, told, self.clock.monotonic());
-        }
-        if self.store_time.is_known() {
-            self.clock.__ignored_by_store(self.store.backend().name());
-        }
-        Ok(self.now())
-    }
-
     /// The backoff for a delivery whose worker crashed, which is the same as after a failed attempt. Uses the default
     /// policy for handlers that this process does not have.
     pub(crate) fn after_crash(&self, handler: &HandlerId, attempts: u32) -> Duration {
@@ -189,22 +153,6 @@ impl Engine {
         let longest = FIRST.saturating_mul(2_u32.saturating_pow(runs.saturating_sub(1)));
         self.clock
             .sleep(longest.min(LAST).mul_f64(self.chance.unit()))
-    }
-
-    /// Awaits `work`, or drops it and returns `None` once `limit` has passed. It polls `work` at least once.
-    pub(crate) async fn timeout<F: Future>(&self, limit: Duration, work: F) -> Option<F::Output> {
-        tokio::select! {
-            biased;
-            done = work => Some(done),
-            () = self.clock.sleep(limit) => None,
-        }
-    }
-
-    /// Reports the error of background work to the log and the observers.
-    pub(crate) fn report_error(&self, stage: Stage, result: Result) {
-        if let Err(error) = result {
-            self.observers.failure(stage, &error);
-        }
     }
 
     /// Reports the end of a publish. Its `duration` is `None` if no observer wants to know.

@@ -356,7 +356,7 @@ pub struct RetentionOptions {
     completed: Option<Duration>,
     dead: Option<Duration>,
     pub(crate) interval: Duration,
-    pub(super) payloads: Option<RetainPayloads>,
+    payloads: Option<RetainPayloads>,
     faults: Vec<String>,
 }
 
@@ -433,6 +433,11 @@ impl RetentionOptions {
             self.payloads.map(Setting::Payloads),
         ];
         settings.into_iter().flatten()
+    }
+
+    /// Whether the bus collects the events that it finishes, in order to erase them.
+    pub(crate) fn erases_payloads(&self) -> bool {
+        (self.payloads).is_some_and(|keep| keep != RetainPayloads::All)
     }
 
     fn duration(&mut self, option: &str, value: impl IntoDuration) -> Option<Duration> {

@@ -23,7 +23,7 @@ impl Engine {
         handler: &HandlerId,
         event_type: &EventType,
     ) -> Result<bool> {
-        let now = self.now();
+        let now = self.time.now();
         let is_served = |subscription: &Subscription| {
             subscription.handler == *handler
                 && subscription.event_type == *event_type
@@ -56,7 +56,8 @@ impl Engine {
         workers.retain(|worker| specs.clone().any(|spec| is_healthy(worker, &spec.id)));
         if !workers.is_empty() {
             // The report of a crashed worker outlasts its session.
-            let (now, steady) = (self.now(), Timestamp::EPOCH.after(self.clock.monotonic()));
+            let now: Timestamp = self.time.now();
+            let steady = Timestamp::EPOCH.after(self.clock.monotonic());
             let mut sessions: Vec<Session> = store.sessions(now, steady).await?;
             sessions.retain(|session| session.expires_at > now);
             workers.retain(|worker| {
@@ -75,7 +76,7 @@ impl Engine {
     async fn running_workers(&self) -> Result<Vec<WorkerReport>> {
         let store = self.store.admin();
         let all = reports::read::<WorkerReport>(store, ReportKind::Worker, ALWAYS, MAX_PAGE);
-        let (all, now) = (all.await?, self.now());
+        let (all, now) = (all.await?, self.time.now());
         let workers = all.into_iter().map(|(_, worker)| worker);
         Ok(workers
             .filter(|worker| !worker.has_stopped && now.since(worker.seen_at) < RUNNING)

@@ -11,16 +11,61 @@
 //! The estimate is the latest time that the store's clock could show, so a delivery that was just stored is never
 //! mistaken for one that is not due yet.
 
-use std::sync::Mutex;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use crate::clock::{Timestamp, micros};
+use crate::clock::{Clock, Timestamp, micros};
+use crate::error::Result;
 use crate::panics::lock;
+use crate::store::AnyStore;
 
 /// How old an answer may be for those who are not told the time with each turn.
 const FRESH: Duration = Duration::from_secs(10);
 /// Clocks that run apart do so by less than one part in so many.
 const DRIFT: i64 = 2_000;
+
+/// The clock that decides when deliveries are due.
+pub(crate) struct StoreClock {
+    pub(crate) store: AnyStore,
+    pub(crate) clock: Arc<dyn Clock>,
+    pub(crate) estimate: StoreTime,
+}
+
+impl StoreClock {
+    /// The time that decides whether a delivery is due: the store's time if it has its own clock, and otherwise this
+    /// machine's wall-clock time.
+    pub(crate) fn now(&self) -> Timestamp {
+        if self.estimate.is_known() {
+            self.estimate.now(self.clock.monotonic())
+        } else {
+            self.clock.now()
+        }
+    }
+
+    /// Like [`Self::now`], but first queries the store's time if the last reading is stale. For callers that do not
+    /// receive the store's time with each dispatch cycle.
+    pub(crate) async fn asked_now(&self) -> Result<Timestamp> {
+        self.now_from(async { self.store.outbox().server_time().await })
+            .await
+    }
+
+    /// Like [`Self::asked_now`], with the caller's query.
+    pub(crate) async fn now_from(
+        &self,
+        query: impl Future<Output = Result<Option<Timestamp>>>,
+    ) -> Result<Timestamp> {
+        let sent = self.clock.monotonic();
+        if !self.estimate.is_fresh(sent)
+            && let Some(told) = query.await?
+        {
+            self.estimate.learn(sent, told, self.clock.monotonic());
+        }
+        if self.estimate.is_known() {
+            self.clock.__ignored_by_store(self.store.backend().name());
+        }
+        Ok(self.now())
+    }
+}
 
 /// What is known; nothing for a store on this machine.
 #[derive(Debug, Default)]

@@ -126,7 +126,7 @@ async fn poll(engine: Arc<Engine>, runtime: Id, added: Arc<Notify>) {
         let took: Duration = clock.monotonic().saturating_sub(began);
         clock.sleep((took * 4).min(POLL_INTERVAL / 2)).await;
         let left: Duration = next_poll.saturating_sub(clock.monotonic());
-        engine.timeout(left, added.notified()).await;
+        engine.clock.timeout(left, added.notified()).await;
         began = clock.monotonic();
     }
 }

@@ -7,7 +7,7 @@
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 
-use crate::error::Error;
+use crate::error::{Error, Result};
 use crate::text::Escaped;
 
 mod attempt;
@@ -224,6 +224,13 @@ impl Observers {
     pub(crate) fn failure(&self, stage: Stage, error: &Error) {
         tracing::warn!(stage = stage.as_str(), code = error.code(), error = %Escaped(&ErrorInfo::of(error).message), "relaybus failure");
         self.tell_failure(stage, error, None);
+    }
+
+    /// The same for the result of background work, if it is an error.
+    pub(crate) fn report(&self, stage: Stage, result: Result) {
+        if let Err(error) = result {
+            self.failure(stage, &error);
+        }
     }
 
     /// The same for an error that an attempt met and is not to blame for.

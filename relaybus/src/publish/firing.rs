@@ -108,7 +108,7 @@ impl Timers {
         manual: Option<&(dyn Fn() -> Result + Sync)>,
     ) -> Result {
         let memory: &mut Memory = &mut *self.memory.lock().await;
-        let (now, mut may_leave) = (engine.asked_now().await?, manual.is_none());
+        let (now, mut may_leave) = (engine.time.asked_now().await?, manual.is_none());
         let mut pass = Pass {
             engine,
             now,
@@ -345,7 +345,7 @@ impl Pass<'_> {
         timers: &[StoredTimer],
         is_taken: bool,
     ) -> Result<AppendBatch> {
-        let now: Timestamp = self.engine.now();
+        let now: Timestamp = self.engine.time.now();
         let bodies = timers.iter().filter_map(|timer| timer.body.as_deref());
         let bodies: Vec<TimerBody> = bodies.map(TimerBody::decode).collect::<Result<_>>()?;
         let mut batch = AppendBatch::new(

@@ -79,7 +79,7 @@ pub(super) fn prepare(
     settings: &mut PublishSettings,
     span_headers: Vec<(String, String)>,
 ) -> Result<(AppendBatch, bool)> {
-    let now = engine.now();
+    let now = engine.time.now();
     let headers = joined_headers(std::mem::take(&mut settings.headers), span_headers)?;
     let mut batch = AppendBatch::new(Vec::with_capacity(drafts.len()), now);
     let mut are_delayed: bool = true;

@@ -455,7 +455,7 @@ async fn store<S: EventStore, H: HandleOf<S::Family> + ?Sized>(
     let mut own = drafts.iter().filter_map(|draft| draft.settings.as_ref());
     if settings.at.is_some() || own.any(|one| one.at.is_some()) {
         // Whether the time has passed depends on the store's clock.
-        Box::pin(engine.now_from(target.server_time(engine))).await?;
+        Box::pin(engine.time.now_from(target.server_time(engine))).await?;
     }
     let (mut batch, is_delayed) = prepare(engine, drafts, &mut settings, span_headers)?;
     let (outcomes, timer): (Vec<AppendOutcome>, Option<TimerFound>) = match &settings.timer {

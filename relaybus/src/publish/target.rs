@@ -75,7 +75,7 @@ impl<'a, S: EventStore, H: HandleOf<S::Family> + ?Sized> Target<'a, S, H> {
 fn server_time_if_available(engine: &Engine) -> BoxFuture<'_, Option<Timestamp>> {
     Box::pin(async {
         let query = engine.store.outbox().server_time();
-        engine.timeout(CLOCK_TIMEOUT, query).await?.ok().flatten()
+        engine.clock.timeout(CLOCK_TIMEOUT, query).await?.ok()?
     })
 }
 

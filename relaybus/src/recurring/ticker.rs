@@ -66,7 +66,7 @@ impl Ticker {
         let engine: &Engine = &self.engine;
         loop {
             let wait: Duration = match self.check().await {
-                Ok(next) => next.since(engine.now()).min(MINUTE),
+                Ok(next) => next.since(engine.time.now()).min(MINUTE),
                 Err(_) => engine.options.dispatcher.poll_interval,
             };
             engine.clock.sleep(wait).await;
@@ -100,7 +100,7 @@ impl Ticker {
     }
 
     async fn advance(&self, progress: &mut Progress) -> Result<Timestamp> {
-        let now: Timestamp = self.watched(self.engine.asked_now()).await?;
+        let now: Timestamp = self.watched(self.engine.time.asked_now()).await?;
         let from: Timestamp = match progress.checked_at {
             Some(at) if (now.before(GAP)..=now.after(GAP)).contains(&at) => at,
             _ => self.watched(self.resume(progress, now)).await?,

@@ -36,12 +36,8 @@ pub(crate) async fn catch_up(
     if timeout.is_none() && marks().any(|mark| is_searched(mark, now)) {
         return Ok(());
     }
-    announce(
-        store.subscriptions(),
-        clock,
-        timeout.unwrap_or(Duration::MAX),
-    )
-    .await?;
+    let limit: Duration = timeout.unwrap_or(Duration::MAX);
+    announce(store.subscriptions(), clock, limit).await?;
     for id in ids {
         let mut search = Search {
             store,

@@ -7,12 +7,14 @@ use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::Duration;
 
 use crate::admin::Admin;
-use crate::clock::Timestamp;
-use crate::engine::{DEFAULT_PURGE_BATCH, Engine, Records, Retention};
+use crate::clock::{Clock, Timestamp};
+use crate::engine::{
+    DEFAULT_PURGE_BATCH, Engine, FinishedEvents, Records, Retention, RetentionOptions, StoreClock,
+};
 use crate::error::Result;
 use crate::event::EventId;
-use crate::observe::Stage;
-use crate::store::{EraseRequest, PurgeRequest, Purged};
+use crate::observe::{Observers, Stage};
+use crate::store::{AnyStore, EraseRequest, PurgeRequest, Purged};
 use crate::subscriptions::announce::TIMEOUT;
 use crate::subscriptions::catch_up::catch_up;
 
@@ -22,60 +24,67 @@ const ERASE_INTERVAL: Duration = Duration::from_secs(60);
 const EVENTS_PER_CALL: usize = 2_000;
 
 pub(super) struct Purger {
-    engine: Arc<Engine>,
+    store: AnyStore,
+    clock: Arc<dyn Clock>,
+    time: Arc<StoreClock>,
+    observers: Observers,
+    options: RetentionOptions,
+    /// The bus's source, which its retention records name.
+    service: String,
+    finished: Arc<FinishedEvents>,
     /// Whether the store has a record of this bus's retention settings.
     has_recorded: AtomicBool,
 }
 
 impl Purger {
-    pub(super) fn new(engine: Arc<Engine>) -> Arc<Self> {
-        let has_recorded = AtomicBool::new(false);
+    pub(super) fn new(engine: &Engine) -> Arc<Self> {
         Arc::new(Self {
-            engine,
-            has_recorded,
+            store: engine.store.clone(),
+            clock: engine.clock.clone(),
+            time: engine.time.clone(),
+            observers: engine.observers.clone(),
+            options: engine.options.retention.clone(),
+            service: engine.options.source.to_string(),
+            finished: engine.finished_events.clone(),
+            has_recorded: AtomicBool::new(false),
         })
     }
 
     /// `first` is the monotonic time of the first purge.
     pub(super) async fn purge_regularly(self: Arc<Self>, first: Duration) {
-        let engine: &Engine = &self.engine;
-        let mut wait = first.saturating_sub(engine.clock.monotonic());
+        let mut wait = first.saturating_sub(self.clock.monotonic());
         loop {
-            engine.clock.sleep(wait).await;
-            wait = engine.options.retention.interval;
-            engine.report_error(Stage::Purge, self.purge_if_needed().await);
+            self.clock.sleep(wait).await;
+            wait = self.options.interval;
+            let purged: Result<Purged> = self.purge(true).await;
+            self.observers.report(Stage::Purge, purged.map(drop));
         }
-    }
-
-    async fn purge_if_needed(&self) -> Result {
-        self.finish_erasures().await;
-        let now = self.engine.asked_now().await?;
-        let retention = self.retention_of_purge().await?;
-        if !retention.keeps_everything() {
-            self.purge(retention, now).await?;
-        }
-        Ok(())
     }
 
     pub(super) async fn erase_regularly(self: Arc<Self>) {
         loop {
-            let full = self.engine.finished_events.full();
-            self.engine.timeout(ERASE_INTERVAL, full).await;
+            let full = self.finished.full();
+            self.clock.timeout(ERASE_INTERVAL, full).await;
             self.erase_finished().await;
         }
+    }
+
+    /// Whether [`Self::erase_finished`] may find work.
+    pub(super) fn has_erasures(&self) -> bool {
+        self.options.erases_payloads() || self.finished.erasers.load(Relaxed) > 0
     }
 
     /// After an error, the next purge erases the events.
     pub(super) async fn erase_finished(&self) {
         self.finish_own_erasures().await;
         let erased: Result = self.erase_collected().await;
-        self.engine.report_error(Stage::Purge, erased);
+        self.observers.report(Stage::Purge, erased);
     }
 
     /// Erases the events of this bus's handlers that have erased their own keys and have completed since.
     pub(super) async fn finish_own_erasures(&self) {
         // The count falls only afterwards, because a shutdown can abort this call and must then repeat it.
-        let erasers = &self.engine.finished_events.erasers;
+        let erasers = &self.finished.erasers;
         if let count @ 1.. = erasers.load(Relaxed) {
             self.finish_erasures().await;
             let _ = erasers.compare_exchange(count, 0, Relaxed, Relaxed);
@@ -83,24 +92,24 @@ impl Purger {
     }
 
     async fn finish_erasures(&self) {
-        let admin = Admin::new(self.engine.store.clone(), self.engine.clock.clone());
+        let admin = Admin::new(self.store.clone(), self.clock.clone());
         let finished: Result = Box::pin(admin.finish_erasures()).await;
-        self.engine.report_error(Stage::Purge, finished);
+        self.observers.report(Stage::Purge, finished);
     }
 
-    /// Deletes what is past its retention, in small store calls.
-    pub(super) async fn purge_expired(&self) -> Result<Purged> {
+    /// Deletes what is past its retention, in small store calls. A regular purge is skipped if the retention keeps everything.
+    pub(super) async fn purge(&self, is_regular: bool) -> Result<Purged> {
         self.finish_erasures().await;
-        let now = self.engine.asked_now().await?;
-        self.purge(self.retention_of_purge().await?, now).await
-    }
-
-    async fn purge(&self, retention: Retention, now: Timestamp) -> Result<Purged> {
+        let now: Timestamp = self.time.asked_now().await?;
+        let retention: Retention = self.retention_of_purge().await?;
+        if is_regular && retention.keeps_everything() {
+            return Ok(Purged::default());
+        }
         let mut request = PurgeRequest::new(DEFAULT_PURGE_BATCH);
         request.completed_before = retention.completed_before(now);
         request.dead_before = retention.dead_before(now);
         // Events wait for the store's first worker, unless the application has limited their life.
-        let store = &self.engine.store;
+        let store = &self.store;
         request.spares_waiting =
             !self.limits_events() && store.subscriptions().subscriptions().await?.is_empty();
         let mut total = Purged::default();
@@ -124,12 +133,12 @@ impl Purger {
 
     /// Erases the collected events.
     async fn erase_collected(&self) -> Result {
-        let events = self.engine.finished_events.take();
+        let events = self.finished.take();
         if events.is_empty() {
             return Ok(());
         }
-        let records: Records = Records::read(self.engine.store.state()).await?;
-        let retention = records.applied_to(self.settings());
+        let records: Records = Records::read(self.store.state()).await?;
+        let retention = records.applied_to(self.options.settings());
         if !retention.erases() {
             return Ok(());
         }
@@ -140,7 +149,7 @@ impl Purger {
     async fn erase_all(&self, retention: Retention) -> Result {
         let mut after: Option<String> = None;
         loop {
-            let store = self.engine.store.retention();
+            let store = self.store.retention();
             let page = store.unerased_events(after.as_deref()).await?;
             self.erase(&page.items, retention).await?;
             after = page.next;
@@ -152,20 +161,14 @@ impl Purger {
 
     /// Completes every catch-up, because a new subscription may be owed events that look finished.
     async fn catch_up(&self) -> Result {
-        let engine: &Engine = &self.engine;
-        Box::pin(catch_up(
-            &engine.store,
-            engine.clock.as_ref(),
-            Some(TIMEOUT),
-        ))
-        .await
+        Box::pin(catch_up(&self.store, &*self.clock, Some(TIMEOUT))).await
     }
 
     async fn erase(&self, events: &[EventId], retention: Retention) -> Result {
         if !events.is_empty() {
             self.catch_up().await?;
         }
-        let store = self.engine.store.retention();
+        let store = self.store.retention();
         for events in events.chunks(EVENTS_PER_CALL) {
             let mut request = EraseRequest::new(events);
             request.keeps_dead = !retention.erases_dead();

@@ -12,28 +12,24 @@ use crate::store::operate::Existing;
 use crate::text::Escaped;
 
 impl Purger {
-    pub(super) fn settings(&self) -> impl Iterator<Item = Setting> {
-        self.engine.options.retention.settings()
-    }
-
     /// Whether the application has chosen how long this bus keeps events or their payloads.
     pub(super) fn limits_events(&self) -> bool {
-        let mut own = self.settings();
-        self.engine.erases_payloads() || own.any(|one| matches!(one, Setting::Completed(_)))
+        let mut own = self.options.settings();
+        self.options.erases_payloads() || own.any(|one| matches!(one, Setting::Completed(_)))
     }
 
     /// Records the settings that the store lacks, and returns the time until the first purge. No error fails `start`,
     /// because a role that only publishes has no access to the records.
     pub(crate) async fn announce_retention(&self) -> Duration {
-        let (now, interval) = (self.engine.now(), self.engine.options.retention.interval);
-        let read: Result<Records> = Records::read(self.engine.store.state()).await;
+        let (now, interval) = (self.time.now(), self.options.interval);
+        let read: Result<Records> = Records::read(self.store.state()).await;
         self.record_retention(read.as_ref().unwrap_or(&Records::default()))
             .await;
         let Ok(records) = read else {
             return interval;
         };
-        let agreed: Retention = records.applied_to(self.settings());
-        for own in self.settings() {
+        let agreed: Retention = records.applied_to(self.options.settings());
+        for own in self.options.settings() {
             if !agreed.includes(own) {
                 let (setting, longer) = (own.name(), agreed.instead_of(own).name());
                 tracing::warn!(setting = %Escaped(&setting), longer = %Escaped(&longer), "the store has a record of a longer retention, which applies instead: if no service needs it, remove it with `relaybus clear-retention`");
@@ -58,14 +54,14 @@ impl Purger {
 
     /// Reads the retention of a purge, and records again what an operator or a restore has removed.
     pub(super) async fn retention_of_purge(&self) -> Result<Retention> {
-        let records: Records = Records::read(self.engine.store.state()).await?;
+        let records: Records = Records::read(self.store.state()).await?;
         self.record_retention(&records).await;
-        Ok(records.applied_to(self.settings()))
+        Ok(records.applied_to(self.options.settings()))
     }
 
     /// Ignores an error, which only makes the next `start` purge early.
     pub(super) async fn record_purge(&self, at: Timestamp) {
-        let store = self.engine.store.state();
+        let store = self.store.state();
         let saved = store.save(StateKind::Retention, LAST_PURGE, &at, Existing::Replace);
         drop(saved.await);
     }
@@ -73,14 +69,14 @@ impl Purger {
     /// Writes the settings that `records` lacks.
     async fn record_retention(&self, records: &Records) {
         let written = async {
-            for setting in Vec::from_iter(self.settings()) {
+            for setting in Vec::from_iter(self.options.settings()) {
                 if records.all.iter().all(|one| one.setting != setting) {
                     let record = Record {
                         setting,
-                        service: self.engine.options.source.to_string(),
-                        renewed_at: self.engine.asked_now().await?,
+                        service: self.service.clone(),
+                        renewed_at: self.time.asked_now().await?,
                     };
-                    let (store, name) = (self.engine.store.state(), setting.name());
+                    let (store, name) = (self.store.state(), setting.name());
                     store
                         .save(StateKind::Retention, &name, &record, Existing::Replace)
                         .await?;

@@ -29,7 +29,7 @@ impl Claims {
         free: Option<usize>,
         runs: &mut Runs,
     ) -> bool {
-        if self.cx.engine.now() < self.idle.postponed_until {
+        if self.cx.engine.time.now() < self.idle.postponed_until {
             self.idle.respond(Remaining::Postponed);
         } else if free.is_none() {
             self.idle.respond(Remaining::WithOthers);

@@ -313,7 +313,7 @@ impl Claims {
             Verdict::Reschedule { due_at, .. } | Verdict::Postpone { due_at, .. } => {
                 self.planner.wake(Some(handler));
                 self.planner
-                    .expect_retry(handler, due_at, self.cx.engine.now());
+                    .expect_retry(handler, due_at, self.cx.engine.time.now());
                 // Retries wait for a poll, so that a broken worker does not use up attempts before another takes over.
                 if failure.is_requested {
                     self.claim_when_due(handler, due_at);
@@ -331,7 +331,7 @@ impl Claims {
 
     /// Claims when a short postponement becomes due, instead of at the next poll.
     fn claim_when_due(&mut self, handler: &HandlerId, due_at: Timestamp) {
-        let wait: Duration = due_at.since(self.cx.engine.now());
+        let wait: Duration = due_at.since(self.cx.engine.time.now());
         if wait <= MAX_TIMED_WAIT {
             let at: Duration = self.cx.monotonic() + wait;
             let millis: u64 = u64::try_from(at.as_millis()).unwrap_or(0) + 1;

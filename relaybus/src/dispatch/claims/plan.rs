@@ -63,7 +63,7 @@ impl Claims {
         Sent {
             aim,
             at,
-            now: self.cx.engine.now(),
+            now: self.cx.engine.time.now(),
             // Sweep once per poll interval even under load, so that dead sessions are found promptly.
             sweeps: at >= self.sweep_at,
             renews: at >= renew_at || at + ahead > renew_at,
@@ -210,7 +210,7 @@ impl Claims {
         }
         let is_set = turn
             .store_time
-            .is_some_and(|told| self.cx.engine.store_time.learn(sent.at, told, now));
+            .is_some_and(|told| self.cx.engine.time.estimate.learn(sent.at, told, now));
         if turn.taken_over > 0 || is_set {
             // What is due by the store's new time does not wait for another poll.
             self.timer.wake();

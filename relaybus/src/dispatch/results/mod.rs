@@ -76,7 +76,7 @@ impl Results {
             spec: &active.spec,
             uncharged: &self.cx.shared.uncharged,
             chance: &self.cx.engine.chance,
-            now: &|| self.cx.engine.now(),
+            now: &|| self.cx.engine.time.now(),
             monotonic: &|| self.cx.monotonic(),
         };
         let decision = judge.decide(&claimed, report.ending);

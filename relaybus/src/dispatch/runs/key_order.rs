@@ -90,8 +90,8 @@ impl Runs {
     ) -> Option<ActiveRun> {
         let first = run.deliveries.first()?;
         let (handler, spec) = self.in_flight.spec(&first.lease.handler)?;
-        if let Some(limit) = self.cx.board.rate_limits.on(first, || self.cx.engine.now()) {
-            let verdict = held_back(first, &limit, self.cx.engine.now());
+        if let Some(limit) = (self.cx.board.rate_limits).on(first, || self.cx.engine.time.now()) {
+            let verdict = held_back(first, &limit, self.cx.engine.time.now());
             self.give_back(take(run), verdict, failures);
             return None;
         }
@@ -245,7 +245,7 @@ impl Runs {
                 );
                 return self.give_back(
                     run,
-                    postponed(self.cx.engine.now().after(wait), &why),
+                    postponed(self.cx.engine.time.now().after(wait), &why),
                     failures,
                 );
             }

@@ -70,7 +70,7 @@ impl Runs {
             {
                 line.push(at, run, now, next.is_none() || !has_room);
             } else {
-                let due_at = self.cx.engine.now().after(at - now);
+                let due_at = self.cx.engine.time.now().after(at - now);
                 on_postponed(&lease.handler, due_at);
                 let verdict: Verdict = postponed(due_at, &Error::postponed(at - now));
                 self.give_back(run, verdict, failures);
