@@ -40,7 +40,7 @@ impl Admin {
 }
 
 /// A repetition of everything suggests a rebuild in place, but no store can prove that its history is whole.
-pub(crate) fn require_since(since: Option<Timestamp>) -> Result {
+pub(super) fn require_since(since: Option<Timestamp>) -> Result {
     since.map(drop).ok_or_else(|| {
         Error::configuration(
             "`backfill --again` needs `--since`, and only repeats the events that are still stored: do not empty a table for it, but fill a second table with a new handler, as \"Rebuilding a read model\" in the manual describes",

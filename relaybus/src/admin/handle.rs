@@ -145,7 +145,7 @@ impl Admin {
         self.store.admin()
     }
 
-    pub(crate) fn subscription_store(&self) -> &dyn SubscriptionStore {
+    pub(super) fn subscription_store(&self) -> &dyn SubscriptionStore {
         self.store.subscriptions()
     }
 }

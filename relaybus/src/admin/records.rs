@@ -202,7 +202,7 @@ pub(crate) const NOTHING: Change = Change::Discard(Vec::new());
 
 impl Progress {
     /// Applies `changes` at the time of the current step.
-    pub(crate) fn timed(&self, changes: impl IntoIterator<Item = Change>) -> Changes {
+    pub(super) fn timed(&self, changes: impl IntoIterator<Item = Change>) -> Changes {
         Vec::from_iter(changes.into_iter().map(|one| (one, self.updated_at)))
     }
 
@@ -404,7 +404,7 @@ impl Admin {
     }
 
     /// Reads the whole audit log, and returns what `pick` finds in it, newest first.
-    pub(crate) async fn search_audit_log<T>(
+    pub(super) async fn search_audit_log<T>(
         &self,
         pick: fn(Record) -> Option<T>,
     ) -> Result<Vec<T>> {

@@ -14,7 +14,7 @@ const MAX_SPREAD: Duration = Duration::from_secs(30 * 86_400);
 impl Admin {
     /// Returns the error if the action must be rejected. This is checked again before each step, because a plan
     /// may be outdated or constructed manually.
-    pub(crate) async fn refusal(&self, action: &Action) -> Result<Option<Error>> {
+    pub(super) async fn refusal(&self, action: &Action) -> Result<Option<Error>> {
         let refusal = match action {
             _ if let (_, Some(spread)) = action.pacing() && spread > MAX_SPREAD => {
                 format!(
@@ -64,7 +64,7 @@ impl Admin {
     }
 
     /// Whether exactly this target has a pause other than an erasure's.
-    pub(crate) async fn has_lasting_pause(&self, target: &PauseTarget) -> Result<bool> {
+    pub(super) async fn has_lasting_pause(&self, target: &PauseTarget) -> Result<bool> {
         let pauses = self.pauses().await?;
         Ok(pauses
             .iter()

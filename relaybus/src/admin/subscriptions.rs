@@ -32,7 +32,7 @@ impl Admin {
         Ok(all)
     }
 
-    pub(crate) async fn subscriptions_of(
+    pub(super) async fn subscriptions_of(
         &self,
         handler: &HandlerId,
         event_type: Option<&EventType>,

@@ -16,7 +16,7 @@ use crate::store::operate::{COUNTED, Delivery, Listing, Page, Pause, PauseTarget
 use crate::store::{DEFAULT_PAGE, is_erased};
 
 impl Admin {
-    pub(crate) async fn warn_of_standstill(&self, plan: &mut Plan, handler: &HandlerId) -> Result {
+    pub(super) async fn warn_of_standstill(&self, plan: &mut Plan, handler: &HandlerId) -> Result {
         let is_own = |pause: &Pause| pause.target.covers(handler, None);
         if self.pauses().await?.iter().any(is_own) {
             plan.warnings.push(format!(

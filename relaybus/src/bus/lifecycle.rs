@@ -11,7 +11,7 @@ use super::reporter::Reporter;
 use super::stop::{StopResult, Times};
 use super::supervise::{Dispatcher, Tasks};
 use super::transport_owners::Owned;
-use super::{background, warnings};
+use super::{background, subscriber, warnings};
 use crate::catalog::Declarations;
 use crate::dispatch::{Assignment, Shared};
 use crate::engine::{Engine, is_left_out};
@@ -21,7 +21,6 @@ use crate::panics::lock;
 use crate::publish::firing::Timers;
 use crate::registry::States;
 use crate::store::{EventStore, WatchGuard};
-use crate::subscriptions::worker;
 use crate::task::{self, AbortOnDrop};
 use crate::transport::Inbox;
 
@@ -43,7 +42,7 @@ pub(crate) struct Lifecycle {
     /// Subscriptions, in their order, that earlier starts have made: a start that is repeated
     /// makes the others.
     subscribed: AtomicUsize,
-    manual: Option<worker::Manual>,
+    manual: Option<subscriber::Manual>,
     announcer: Option<Arc<Announcer>>,
     pub(super) stopped: Notify,
     pub(super) stop_times: watch::Sender<Times>,
@@ -85,7 +84,7 @@ impl Lifecycle {
         Self {
             timers: Arc::default(),
             purger: Purger::new(&engine),
-            manual: worker::Manual::of(&engine),
+            manual: subscriber::Manual::of(&engine),
             announcer: Announcer::of(&engine, dispatchers.dead_letters.clone()),
             engine,
             declarations,
@@ -226,7 +225,7 @@ impl Lifecycle {
         if is_idle {
             Box::pin(self.purger.record_retention_once()).await;
         }
-        let has_subscribed: bool = !is_idle && worker::subscribes_at_start(&self.engine);
+        let has_subscribed: bool = !is_idle && subscriber::subscribes_at_start(&self.engine);
         match &self.manual {
             Some(manual) if !has_subscribed || self.is_running() => {
                 Box::pin(manual.prepare(&self.engine, has_subscribed, is_one_batch)).await
@@ -255,7 +254,7 @@ impl Lifecycle {
         // The first publish or session repeats this, and reports the error.
         drop(store.prepare_handlers(&handlers).await);
         // Before the transports, so that the handlers are owed every message that this process receives.
-        Box::pin(worker::subscribe(engine)).await?;
+        Box::pin(subscriber::subscribe(engine)).await?;
         let mut tasks: Tasks = Tasks::of(engine);
         #[cfg(feature = "cron")]
         self.start_schedules(&mut tasks).await;

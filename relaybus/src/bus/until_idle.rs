@@ -21,6 +21,7 @@ use futures_util::future::try_join_all;
 use tokio::sync::oneshot;
 
 use super::lifecycle::Lifecycle;
+use super::subscriber;
 use crate::clock::Timestamp;
 use crate::dispatch::{Assignment, IdleReport, Remaining, is_in_handler_of};
 use crate::error::{Error, Result};
@@ -28,7 +29,6 @@ use crate::event::HandlerId;
 use crate::panics::lock;
 use crate::store::operate::{AdminStore, Delivery, Listing};
 use crate::store::{Database, PauseSet, RateLimits};
-use crate::subscriptions::worker;
 
 /// The longest pause between two rounds.
 const MAX_PAUSE: Duration = Duration::from_secs(1);
@@ -107,7 +107,7 @@ impl Lifecycle {
         let engine = &self.engine;
         let most = reports.iter().map(|report| report.remaining).max();
         if most == Some(Remaining::Postponed)
-            || awaits_catch_up && worker::is_adding_past_events(engine).await?
+            || awaits_catch_up && subscriber::is_adding_past_events(engine).await?
         {
             return Ok(true);
         }

@@ -65,7 +65,7 @@ async fn name_blocker(store: &dyn SubscriptionStore, blocker: &str) {
 }
 
 /// Applies `change` to every subscription in one transaction, and returns them all. Publishers are not told.
-pub(super) async fn edit(
+pub(crate) async fn edit(
     store: &dyn SubscriptionStore,
     change: impl Fn(&mut Subscription) + Sync,
 ) -> Result<Vec<Subscription>> {

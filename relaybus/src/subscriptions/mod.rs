@@ -1,4 +1,5 @@
-//! Subscribing, catching up and backfilling: how a handler gets exactly the events that it is owed.
+//! Subscribing and catching up: how a handler gets exactly the events that it is owed. `bus/subscriber` and `admin/backfill.rs`
+//! build on this module.
 //!
 //! A worker stores each new subscription with a *mark*, which divides the store's commits into before and after. The
 //! subscription is *owed* every event of its type that commits after the mark. The first subscription of a type may also
@@ -15,13 +16,10 @@
 //! | A late event's follower has its delivery first | The worker holds the subscription, as it was before the claim was sent. | The dispatcher |
 //! | That follower has another type | The worker holds the whole handler. | The dispatcher |
 //! | One first handler's delivery ends an event's waiting | All handlers of a mark get an event in one transaction, and their decisions are recorded before that. | `catch_up` |
-//! | A later subscription or a backfill ends it | Marks are served in order, and before a backfill of their types. | `catch_up`, `backfill` |
+//! | A later subscription or a backfill ends it | Marks are served in order, and before a backfill of their types. | `catch_up`, `admin::backfill` |
 //! | An owed event is purged, erased or handed over | Each of these completes the catch-up first. | Their callers |
 //! | A worker dies during a catch-up | The mark remains, and every step can be repeated. | `catch_up` |
 
 pub(crate) mod announce;
-mod backfill;
 pub(crate) mod catch_up;
-mod ids;
-mod terms;
-pub(crate) mod worker;
+pub(crate) mod terms;

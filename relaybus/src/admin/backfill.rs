@@ -21,13 +21,11 @@
 use std::collections::{BTreeSet, HashSet};
 use std::time::Duration;
 
-use super::announce::{TIMEOUT, announce, edit};
-use super::terms::{is_registered, may_be_received};
-use crate::admin::again::require_since;
-use crate::admin::records::{Changes, NOTHING, Progress, Stage};
-use crate::admin::selection::BATCH;
-use crate::admin::words::{counted, time};
-use crate::admin::{Action, Actor, Admin, Plan};
+use super::again::require_since;
+use super::records::{Changes, NOTHING, Progress, Stage};
+use super::selection::BATCH;
+use super::words::{counted, time};
+use super::{Action, Actor, Admin, Plan};
 use crate::clock::Timestamp;
 use crate::engine::{DEFAULT_POLL_INTERVAL, Records};
 use crate::error::{Error, Result};
@@ -37,6 +35,8 @@ use crate::store::operate::bodies::each_event;
 use crate::store::operate::{Change, Count, EventSearch, Page, Pause, PauseTarget, Record};
 use crate::store::stable_hash;
 use crate::store::subscriptions::{EventSummary, Scan, Subscription};
+use crate::subscriptions::announce::{TIMEOUT, announce, edit};
+use crate::subscriptions::terms::{is_registered, may_be_received};
 
 /// The longest wait for workers to notice the pause.
 const MAX_PAUSE_WAIT: Duration = Duration::from_secs(30);
@@ -166,7 +166,7 @@ impl Admin {
     }
 
     /// Explains why an operator cannot pause or resume a whole handler now, if the reason is its backfill.
-    pub(crate) async fn backfill_refusal(
+    pub(super) async fn backfill_refusal(
         &self,
         action: &Action,
         handler: &HandlerId,
@@ -188,7 +188,7 @@ impl Admin {
 
     /// Rejects the pause of a handler that was found paused, if a backfill will end that pause or has ended it. The pause
     /// is read last, because the backfill can finish between the two reads.
-    pub(crate) async fn require_lasting_pause(&self, action: &Action) -> Result {
+    pub(super) async fn require_lasting_pause(&self, action: &Action) -> Result {
         let Action::Pause(target @ PauseTarget { handler, .. }) = action else {
             return Ok(());
         };
@@ -228,7 +228,7 @@ impl Admin {
         ))
     }
 
-    pub(crate) async fn plan_backfill(
+    pub(super) async fn plan_backfill(
         &self,
         plan: &mut Plan,
         handler: &HandlerId,
@@ -300,7 +300,7 @@ impl Admin {
         self.warn_of_standstill(plan, handler).await
     }
 
-    pub(crate) async fn next_backfill_change(
+    pub(super) async fn next_backfill_change(
         &self,
         progress: &mut Progress,
         handler: &HandlerId,
@@ -377,7 +377,7 @@ impl Admin {
         self.forget_left(handler).await
     }
 
-    pub(crate) async fn plan_skip_backfill(&self, plan: &mut Plan, handler: &HandlerId) -> Result {
+    pub(super) async fn plan_skip_backfill(&self, plan: &mut Plan, handler: &HandlerId) -> Result {
         let subscriptions: Vec<Subscription> = self.required_subscriptions(handler).await?;
         if subscriptions.iter().any(|one| one.details.mark.is_some()) {
             return Err(Error::configuration(format!(

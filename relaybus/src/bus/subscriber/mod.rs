@@ -1,14 +1,13 @@
 //! A worker's side of its subscriptions: it registers them, keeps them alive, and runs their catch-ups and backfills.
 
+mod ids;
+
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use tokio::sync::Mutex;
 
-use super::announce::TIMEOUT;
-use super::catch_up::catch_up;
-use super::{ids, terms};
 use crate::admin::Admin;
 use crate::clock::Timestamp;
 use crate::engine::{Engine, HandlerSpec};
@@ -19,6 +18,9 @@ use crate::registry::Backfill;
 use crate::reports::INTERVAL;
 use crate::store::subscription_details::MarkId;
 use crate::store::subscriptions::{Decision, Subscription};
+use crate::subscriptions::announce::TIMEOUT;
+use crate::subscriptions::catch_up::catch_up;
+use crate::subscriptions::terms;
 
 /// Allows for the error in the bus's estimate of the store's time.
 const CLOCK_MARGIN: Duration = Duration::from_secs(1);
@@ -28,7 +30,7 @@ const MARKED_INTERVAL: Duration = Duration::from_secs(1);
 const OWN_TRANSACTION_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Does the work of [`subscribe`] and the background tasks before `run_once` or `drain`.
-pub(crate) struct Manual {
+pub(super) struct Manual {
     built_at: Timestamp,
     /// The monotonic time of the last registration.
     registered_at: Mutex<Option<Duration>>,
@@ -38,7 +40,7 @@ pub(crate) struct Manual {
 
 impl Manual {
     /// Returns `None` for a bus that subscribes nothing.
-    pub(crate) fn of(engine: &Engine) -> Option<Self> {
+    pub(super) fn of(engine: &Engine) -> Option<Self> {
         is_subscribing(engine).then(|| Self {
             built_at: engine.clock.now(),
             registered_at: Mutex::new(None),
@@ -48,7 +50,7 @@ impl Manual {
 
     /// `build` cannot reach the store, so a new handler is also owed the events since then. A run of one batch
     /// does not wait again soon after a wait has failed, so that a loop of them keeps serving the other handlers.
-    pub(crate) async fn prepare(
+    pub(super) async fn prepare(
         &self,
         engine: &Engine,
         has_subscribed: bool,
@@ -89,7 +91,7 @@ impl Manual {
 }
 
 /// Subscribes the handlers of a starting bus, whose cache of the subscriptions is fresh.
-pub(crate) async fn subscribe(engine: &Engine) -> Result {
+pub(super) async fn subscribe(engine: &Engine) -> Result {
     if subscribes_at_start(engine) {
         register_first(engine, None).await?;
     } else if engine.options.dispatcher.enabled {
@@ -99,7 +101,7 @@ pub(crate) async fn subscribe(engine: &Engine) -> Result {
 }
 
 /// A bus without a dispatcher may only publish, with a role that cannot subscribe.
-pub(crate) fn subscribes_at_start(engine: &Engine) -> bool {
+pub(super) fn subscribes_at_start(engine: &Engine) -> bool {
     let options = &engine.options;
     is_subscribing(engine)
         && options
@@ -112,7 +114,7 @@ fn is_subscribing(engine: &Engine) -> bool {
 }
 
 /// The task that reports regularly that the handlers run, and registers them again if a restore has lost their subscriptions.
-pub(crate) async fn keep_alive(engine: Arc<Engine>) {
+pub(super) async fn keep_alive(engine: Arc<Engine>) {
     loop {
         engine.clock.sleep(INTERVAL).await;
         engine.observers.report(Stage::Renew, renew(&engine).await);
@@ -120,7 +122,7 @@ pub(crate) async fn keep_alive(engine: Arc<Engine>) {
 }
 
 /// The task that runs the catch-ups and backfills of the bus's handlers.
-pub(crate) async fn keep_adding_past_events(engine: Arc<Engine>) {
+pub(super) async fn keep_adding_past_events(engine: Arc<Engine>) {
     loop {
         let added: Result = add_past_events(&engine, None).await;
         engine.observers.report(Stage::Backfill, added);
@@ -134,7 +136,7 @@ pub(crate) async fn keep_adding_past_events(engine: Arc<Engine>) {
 }
 
 /// Whether that task has work left. A handler that needs an operator's answer is none.
-pub(crate) async fn is_adding_past_events(engine: &Engine) -> Result<bool> {
+pub(super) async fn is_adding_past_events(engine: &Engine) -> Result<bool> {
     if !subscribes_at_start(engine) {
         return Ok(false);
     }
