@@ -5,10 +5,14 @@
 //! the transaction.
 
 use std::io::ErrorKind;
+use std::time::Duration;
 
 use relaybus::store::StoreFault;
 use relaybus::{BoxError, Error};
 use sqlx::postgres::{PgConnectOptions, PgDatabaseError};
+
+use super::background::timed_out;
+use super::connection::handle::PgClientError;
 
 /// Returns whether a sqlx error is a serialization failure (SQLSTATE `40001`), after which the whole transaction
 /// can be retried.
@@ -19,6 +23,94 @@ use sqlx::postgres::{PgConnectOptions, PgDatabaseError};
 #[must_use]
 pub fn is_serialization_failure(error: &sqlx::Error) -> bool {
     sqlstate(error).is_some_and(|code| code == "40001")
+}
+
+/// The error of a statement that ran through a `PgHandle`, from sqlx or from another client.
+#[derive(Debug)]
+pub(crate) enum RunError {
+    Sqlx(sqlx::Error),
+    Foreign(PgClientError),
+}
+
+impl RunError {
+    /// The result of a call whose connection has gone silent.
+    pub(crate) fn silent<T>() -> Result<T, Self> {
+        timed_out().map_err(Self::Sqlx)
+    }
+
+    pub(crate) fn code(&self) -> Option<String> {
+        match self {
+            Self::Sqlx(error) => sqlstate(error),
+            Self::Foreign(error) => error.sqlstate.clone(),
+        }
+    }
+
+    pub(crate) fn is_duplicate(&self) -> bool {
+        self.code().is_some_and(|code| code == "23505")
+    }
+
+    pub(crate) fn is_connection_lost(&self) -> bool {
+        match self {
+            Self::Sqlx(error) => is_connection_lost(error),
+            Self::Foreign(error) => error.sqlstate.as_deref().is_some_and(ends_connection),
+        }
+    }
+
+    pub(crate) fn is_conflict(&self) -> bool {
+        matches!(self, Self::Sqlx(error) if is_conflict_code(error))
+    }
+
+    pub(crate) fn is_lock_timeout(&self) -> bool {
+        self.code().is_some_and(|code| code == "55P03")
+    }
+
+    pub(crate) fn is_stale_plan(&self) -> bool {
+        matches!(self, Self::Sqlx(error) if is_stale_plan(error))
+    }
+
+    pub(crate) fn needs_new_connection(&self) -> bool {
+        matches!(self, Self::Sqlx(error) if needs_new_connection(error))
+    }
+
+    pub(crate) fn source(&self) -> &(dyn std::error::Error + 'static) {
+        match self {
+            Self::Sqlx(error) => error,
+            Self::Foreign(error) => &*error.source,
+        }
+    }
+
+    pub(crate) fn into_source(self) -> BoxError {
+        match self {
+            Self::Sqlx(error) => Box::new(error),
+            Self::Foreign(error) => error.source,
+        }
+    }
+
+    /// Converts this to a relaybus error about the operation `what`. If the transaction has a timeout (`budget`), the
+    /// server's timeout errors become `TransactionTimeout`.
+    pub(crate) fn into_error_within(self, what: &str, budget: Option<Duration>) -> Error {
+        match (budget, self.code().as_deref()) {
+            (Some(budget), Some("57014" | "25P03" | "25P04")) => Error::TransactionTimeout {
+                budget,
+                source: Some(self.into_source()),
+            },
+            _ => self.into_error(what),
+        }
+    }
+
+    pub(crate) fn into_error(self, what: &str) -> Error {
+        match self {
+            Self::Sqlx(error) => store_error(what, error),
+            Self::Foreign(PgClientError {
+                sqlstate: Some(code),
+                source,
+            }) => coded_error(what, &code, source),
+            Self::Foreign(PgClientError { source, .. }) => Error::store(
+                format!("could not {what} through the application's client, see the cause"),
+                Some(source),
+            ),
+        }
+    }
 }
 
 /// The error's five-character SQLSTATE, if the error came from the server.
@@ -105,7 +197,7 @@ pub(super) fn is_conflict(error: &Error) -> bool {
 }
 
 /// Whether the server reported a serialization failure or a deadlock.
-pub(super) fn is_conflict_code(error: &sqlx::Error) -> bool {
+fn is_conflict_code(error: &sqlx::Error) -> bool {
     sqlstate(error).is_some_and(|code| matches!(&*code, "40001" | "40P01"))
 }
 
@@ -150,7 +242,7 @@ pub(super) fn store_error(what: &str, error: sqlx::Error) -> Error {
 
 /// Converts any client's error with the SQLSTATE `code` into a relaybus error, whose message gives the cause and the
 /// fix. `what` names the failed operation, as in "could not {what}".
-pub(super) fn coded_error(what: &str, code: &str, error: BoxError) -> Error {
+fn coded_error(what: &str, code: &str, error: BoxError) -> Error {
     match code {
         "40001" => Error::SerializationFailure {
             source: Some(error),

@@ -26,11 +26,11 @@ use super::shared_connections::{
     BatchedPublish, ConnectionPermit, MAX_BYTES, MAX_EVENTS, QueuedBatch, SendOutcome, bytes_of,
 };
 use crate::postgres::background::sleep;
-use crate::postgres::connection::handle::{Kind, PgHandle, RunError};
+use crate::postgres::connection::handle::{Kind, PgHandle};
 use crate::postgres::connection::pooled::Pooled;
 use crate::postgres::connection::silence::upload_time;
 use crate::postgres::encoding::limits::check;
-use crate::postgres::error::{STORING, is_conflict, store_error};
+use crate::postgres::error::{RunError, STORING, is_conflict, store_error};
 use crate::waking::WakeTargets;
 
 /// The maximum number of tries for a publish whose transaction deadlocks with application transactions.

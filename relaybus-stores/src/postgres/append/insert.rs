@@ -10,8 +10,9 @@ use std::collections::HashSet;
 use super::Publisher;
 use super::key_locks::KeyLocks;
 use super::rows::{Row, key_lock_ids, values_of};
-use crate::postgres::connection::handle::{PgColumn, PgHandle, RunError, number};
+use crate::postgres::connection::handle::{PgColumn, PgHandle, number};
 use crate::postgres::connection::values::Values;
+use crate::postgres::error::RunError;
 use crate::statements::Statement;
 
 impl Publisher {

@@ -20,9 +20,9 @@ use sqlx::postgres::PgRow;
 
 use super::pool::{PgClientPool, unanswered};
 use super::transaction::ClientTransaction;
-use crate::postgres::connection::handle::{PgClient, RunError};
+use crate::postgres::connection::handle::PgClient;
 use crate::postgres::dispatch::settle::complete::complete_and_commit;
-use crate::postgres::error::sqlstate_of_cause;
+use crate::postgres::error::{RunError, sqlstate_of_cause};
 use crate::postgres::schema::search_path::RESOLVED_TABLES;
 use crate::postgres::transaction::commit::{Commits, may_complete};
 use crate::postgres::transaction::shares::PoolQuotas;

@@ -23,9 +23,9 @@ use relaybus::{Error, Result};
 use super::pool::{BEGIN_TIMEOUT, PgClientPool, unanswered};
 use crate::lent::Registered;
 use crate::postgres::background::{run_to_completion, timeout};
-use crate::postgres::connection::handle::{Kind, PgHandle, PostgreSql, RunError};
+use crate::postgres::connection::handle::{Kind, PgHandle, PostgreSql};
 use crate::postgres::connection::silence::Origin;
-use crate::postgres::error::ends_connection;
+use crate::postgres::error::{RunError, ends_connection};
 use crate::postgres::transaction::commit::{
     Chain, CommitOutcome, CommitState, Commits, check_open, commit_after, protect_writes,
 };

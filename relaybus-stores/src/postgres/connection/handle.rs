@@ -16,8 +16,7 @@ use sqlx::postgres::PgConnection;
 use super::own_locks::{OwnLocks, TransactionLocks};
 use super::silence::Origin;
 use super::values::PgValue;
-use crate::postgres::background::{instant, timed_out};
-use crate::postgres::error::{self, coded_error, store_error};
+use crate::postgres::background::instant;
 use crate::waking::WakeTargets;
 
 /// A marker type for the PostgreSQL store. It tells the compiler which connection and transaction types you can use to
@@ -259,97 +258,6 @@ impl PgHandle<'_> {
         match self.state().is_some_and(mark) {
             true => Err(unusable()),
             false => Ok(()),
-        }
-    }
-}
-
-/// The error of a statement that ran through a [`PgHandle`], from sqlx or from another client.
-#[derive(Debug)]
-pub(crate) enum RunError {
-    Sqlx(sqlx::Error),
-    Foreign(PgClientError),
-}
-
-impl RunError {
-    /// The result of a call whose connection has gone silent.
-    pub(crate) fn silent<T>() -> Result<T, Self> {
-        timed_out().map_err(Self::Sqlx)
-    }
-
-    pub(crate) fn code(&self) -> Option<String> {
-        match self {
-            Self::Sqlx(error) => error::sqlstate(error),
-            Self::Foreign(error) => error.sqlstate.clone(),
-        }
-    }
-
-    pub(crate) fn is_duplicate(&self) -> bool {
-        self.code().is_some_and(|code| code == "23505")
-    }
-
-    pub(crate) fn is_connection_lost(&self) -> bool {
-        match self {
-            Self::Sqlx(error) => error::is_connection_lost(error),
-            Self::Foreign(error) => error
-                .sqlstate
-                .as_deref()
-                .is_some_and(error::ends_connection),
-        }
-    }
-
-    pub(crate) fn is_conflict(&self) -> bool {
-        matches!(self, Self::Sqlx(error) if error::is_conflict_code(error))
-    }
-
-    pub(crate) fn is_lock_timeout(&self) -> bool {
-        self.code().is_some_and(|code| code == "55P03")
-    }
-
-    pub(crate) fn is_stale_plan(&self) -> bool {
-        matches!(self, Self::Sqlx(error) if error::is_stale_plan(error))
-    }
-
-    pub(crate) fn needs_new_connection(&self) -> bool {
-        matches!(self, Self::Sqlx(error) if error::needs_new_connection(error))
-    }
-
-    pub(crate) fn source(&self) -> &(dyn std::error::Error + 'static) {
-        match self {
-            Self::Sqlx(error) => error,
-            Self::Foreign(error) => &*error.source,
-        }
-    }
-
-    pub(crate) fn into_source(self) -> BoxError {
-        match self {
-            Self::Sqlx(error) => Box::new(error),
-            Self::Foreign(error) => error.source,
-        }
-    }
-
-    /// Converts this to a relaybus error about the operation `what`. If the transaction has a timeout (`budget`), the
-    /// server's timeout errors become `TransactionTimeout`.
-    pub(crate) fn into_error_within(self, what: &str, budget: Option<Duration>) -> Error {
-        match (budget, self.code().as_deref()) {
-            (Some(budget), Some("57014" | "25P03" | "25P04")) => Error::TransactionTimeout {
-                budget,
-                source: Some(self.into_source()),
-            },
-            _ => self.into_error(what),
-        }
-    }
-
-    pub(crate) fn into_error(self, what: &str) -> Error {
-        match self {
-            Self::Sqlx(error) => store_error(what, error),
-            Self::Foreign(PgClientError {
-                sqlstate: Some(code),
-                source,
-            }) => coded_error(what, &code, source),
-            Self::Foreign(PgClientError { source, .. }) => Error::store(
-                format!("could not {what} through the application's client, see the cause"),
-                Some(source),
-            ),
         }
     }
 }

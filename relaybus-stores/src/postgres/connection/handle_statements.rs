@@ -4,10 +4,11 @@ use std::pin::pin;
 
 use sqlx::{AssertSqlSafe, Executor, Row};
 
-use super::handle::{Kind, PgAnswer, PgColumn, PgHandle, RunError, read_answer};
+use super::handle::{Kind, PgAnswer, PgColumn, PgHandle, read_answer};
 use super::pooler::ServerLink;
 use super::silence::{Origin, upload_time};
 use super::values::{PgValue, Values};
+use crate::postgres::error::RunError;
 use crate::statements::Statement;
 
 impl PgHandle<'_> {

@@ -47,11 +47,11 @@ use sqlx::{FromRow, Row};
 
 use super::Schema;
 use crate::postgres::background::run_to_completion;
-use crate::postgres::connection::handle::{PgColumn, PgHandle, RunError};
+use crate::postgres::connection::handle::{PgColumn, PgHandle};
 use crate::postgres::connection::second_connection::unavailable;
 use crate::postgres::connection::values::{PgValue, Values};
 use crate::postgres::encoding::args::{Binds, key_hash, key_lock_id, query};
-use crate::postgres::error::{STORING, store_error};
+use crate::postgres::error::{RunError, STORING, store_error};
 
 /// The second key of the advisory lock that serializes the registration of handler names.
 const REGISTRATION: i32 = -2;

@@ -11,9 +11,8 @@ use relaybus::observe::ErrorInfo;
 use relaybus::{Error, Result};
 
 use super::{LOCK_TIMEOUT, OPTIONAL_FUNCTIONS, Schema};
-use crate::postgres::connection::handle::RunError;
 use crate::postgres::encoding::args::Binds;
-use crate::postgres::error::{COMPLETING, cause, is_connection_lost, store_error};
+use crate::postgres::error::{COMPLETING, RunError, cause, is_connection_lost, store_error};
 
 const FUNCTIONS: [&str; 2] = [
     include_str!("../sql/publish_function.sql"),

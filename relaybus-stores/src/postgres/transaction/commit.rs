@@ -35,13 +35,13 @@ use super::Transactions;
 use super::pooled_transaction::{MAX_TRIES, UNGUARD};
 use super::shares::PoolPermit;
 use crate::postgres::background::{SERVER_TIMEOUT, elapsed_since, instant};
-use crate::postgres::connection::handle::{RunError, TransactionState, unusable};
+use crate::postgres::connection::handle::{TransactionState, unusable};
 use crate::postgres::connection::pooler::ServerLink;
 use crate::postgres::connection::read_only::Uncommitted;
 use crate::postgres::connection::silence::{Origin, SILENCE_TIMEOUT, Watchdog};
 use crate::postgres::connection::timeline;
 use crate::postgres::connection::timeline::Timeline;
-use crate::postgres::error::{COMPLETING, mentions};
+use crate::postgres::error::{COMPLETING, RunError, mentions};
 use crate::postgres::schema::Schema;
 use crate::postgres::wakeups::Wakeups;
 

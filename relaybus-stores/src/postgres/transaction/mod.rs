@@ -53,12 +53,12 @@ use self::pooled_transaction::{GUARD, PooledTransaction};
 use self::reuse::ReusableConnections;
 use self::shares::PoolQuotas;
 use super::connection::checkout::Checkout;
-use super::connection::handle::{Kind, PgHandle, PostgreSql, RunError};
+use super::connection::handle::{Kind, PgHandle, PostgreSql};
 use super::connection::own_locks::OwnLocks;
 use super::connection::silence::Origin;
 use super::db::Db;
 use crate::postgres::background::{run_to_completion, timeout};
-use crate::postgres::error::store_error;
+use crate::postgres::error::{RunError, store_error};
 use crate::precompile::{boxed, outlined};
 
 /// Sets a marker at the start of a transaction, with which later statements check that the application has not ended

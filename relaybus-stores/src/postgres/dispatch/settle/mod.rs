@@ -33,11 +33,11 @@ use sqlx::Row;
 
 use super::Sessions;
 use super::lease::session::PostgresSession;
-use crate::postgres::connection::handle::{PgColumn, PgHandle, RunError};
+use crate::postgres::connection::handle::{PgColumn, PgHandle};
 use crate::postgres::connection::values::{PgValue, Values};
 use crate::postgres::encoding::args::{Tid, Time, claims_column, key_hash};
 use crate::postgres::encoding::decode::first_or_default;
-use crate::postgres::error::store_error;
+use crate::postgres::error::{RunError, store_error};
 
 const SETTLING: &str = "record the outcome of deliveries";
 
