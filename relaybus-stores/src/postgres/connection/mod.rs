@@ -32,6 +32,7 @@ pub(super) mod sqlx_internals;
 pub(super) mod stale;
 pub(super) mod timeline;
 mod tls;
+mod type_cache;
 pub(super) mod values;
 
 use std::sync::Arc;

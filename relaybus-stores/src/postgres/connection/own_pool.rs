@@ -13,9 +13,9 @@ use super::own_statements::KEEPALIVES;
 use super::pooler::ServerLink;
 use super::silence::Origin;
 use super::sqlx_internals::flush;
+use super::type_cache::cache_tid_types;
 use super::{CHECK_CLIENT, CONNECTION_WAIT};
 use crate::postgres::background::{instant, timed_out};
-use crate::postgres::encoding::args::cache_tid_types;
 
 /// A pool connection that has been idle for longer than this is pinged before it is reused.
 const TEST_AFTER: Duration = Duration::from_secs(1);

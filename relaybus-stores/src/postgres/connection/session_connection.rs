@@ -19,10 +19,11 @@ use super::Connections;
 use super::login::CurrentOptions;
 use super::pooler::{ServerLink, adapt_options};
 use super::timeline::{Timeline, WAL_FILE, is_denial};
+use super::type_cache::cache_tid_types;
 use crate::postgres::background::{
     SERVER_TIMEOUT, elapsed_since, instant, timed_out, timeout, within,
 };
-use crate::postgres::encoding::args::{Binds, cache_tid_types, query};
+use crate::postgres::encoding::args::{Binds, query};
 use crate::postgres::error::{is_stale_plan, needs_new_connection, sqlstate};
 use crate::postgres::sql::BEGIN;
 use crate::statements::Statement;
