@@ -127,7 +127,7 @@ fn dashboard_pages_update_live() {
 #[test]
 fn the_dashboard_can_abandon_or_continue_an_interrupted_discard_of_dead_letters() {
     let evening = Evening::on_sqlite();
-    evening.bury_more(1_500);
+    evening.add_dead_letters(1_500);
     evening.interrupt_a_discard();
     evening.interrupt_a_discard();
     browse(&evening, "interrupted", "on");
@@ -179,7 +179,7 @@ fn an_erasure_covers_what_its_plan_shows_and_asks_before_it_deletes_more() {
 fn a_view_only_user_sees_no_payload_and_no_action() {
     let evening = evening_with_timers();
     subscribe(&evening, "legacy.export", &["product.changed.v1"]);
-    evening.bury_more(500);
+    evening.add_dead_letters(500);
     evening.interrupt_a_discard();
     let store = SqliteStore::builder(evening.folder.path().join("orders.db")).timers(true);
     let admin = relaybus::admin::Admin::over(evening.runtime.block_on(store.build()).unwrap());

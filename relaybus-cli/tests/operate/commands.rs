@@ -117,7 +117,7 @@ fn drill(evening: &Evening) {
 /// Kills the CLI in the middle of a requeue, while a worker handles the requeued deliveries. `block` returns a guard
 /// that keeps the requeue from finishing.
 fn killed_requeue<'a>(evening: &'a Evening, block: impl FnOnce() -> Blocker<'a>) {
-    evening.bury_more(1_500);
+    evening.add_dead_letters(1_500);
     evening.services_are_back();
     let blocker = block();
     let mut requeue = evening.command(env!("CARGO_BIN_EXE_relaybus"));
@@ -170,7 +170,7 @@ fn requeuing_a_sample_of_dead_letters_exits_with_code_1_if_they_fail_again() {
 #[test]
 fn the_cli_can_abandon_an_interrupted_discard_of_dead_letters() {
     let evening = Evening::on_sqlite();
-    evening.bury_more(1_000);
+    evening.add_dead_letters(1_000);
     let number = evening.interrupt_a_discard();
     let printed = evening.sh(0, &format!("relaybus actions abandon {number} --yes"));
     assert!(
@@ -186,7 +186,7 @@ fn the_cli_can_abandon_an_interrupted_discard_of_dead_letters() {
         evening.sh(0, "relaybus dead save billing.invoice | true"),
         ""
     );
-    evening.bury_more(1);
+    evening.add_dead_letters(1);
     until(|| (evening.dead() == 621).then_some(()).ok_or(hint.clone()));
     evening.sh(0, &format!("{} --yes", hint.lines().last().unwrap()));
     assert_eq!(evening.dead(), 1);

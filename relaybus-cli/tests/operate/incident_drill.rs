@@ -168,7 +168,7 @@ impl Evening {
     }
 
     /// Adds `count` dead letters, so that an action on them needs several steps.
-    pub(crate) fn bury_more(&self, count: u64) {
+    pub(crate) fn add_dead_letters(&self, count: u64) {
         let more: EventBatch = (0..count).map(|_| placed("")).collect();
         self.runtime
             .block_on(async { self.bus.publish_all_detached(more).await.unwrap() });

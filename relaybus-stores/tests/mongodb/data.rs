@@ -26,7 +26,7 @@ async fn no_string_is_interpreted_as_an_operator_or_a_field_path() {
     let mut worker = Worker::open(&store, &["$h", "$$ROOT"], at(1)).await;
     for claimed in worker.claim_all(12, at(1)).await {
         assert_eq!(*claimed.event, draft(claimed.event.id.as_str()).envelope);
-        worker.settle(&claimed.lease, buried(), at(1)).await;
+        worker.settle(&claimed.lease, dead_lettered(), at(1)).await;
     }
     for (place, text) in texts.into_iter().enumerate() {
         let query = DeliveryQuery::all()

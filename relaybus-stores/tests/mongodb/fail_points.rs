@@ -358,7 +358,7 @@ impl Scene {
         let dead = done.split_off(2);
         worker.complete_many(&done, at(1)).await;
         for one in &dead {
-            worker.settle(&one.lease, buried(), at(1)).await;
+            worker.settle(&one.lease, dead_lettered(), at(1)).await;
         }
         (worker, dead)
     }

@@ -15,8 +15,8 @@ use relaybus_servers::mongodb::SERVICE;
 use relaybus_servers::wait::Wait;
 use relaybus_stores::mongodb::{MongoOptions, MongoStore};
 pub use relaybus_testing::store_suite::kit::{
-    Draft, LEASE, Worker, after_the_lease, again, append, append_in, at, batch, begin, buried,
-    event, handler, ids, sorted_ids,
+    Draft, LEASE, Worker, after_the_lease, again, append, append_in, at, batch, begin,
+    dead_lettered, event, handler, ids, sorted_ids,
 };
 
 use crate::proxy::Proxy;

@@ -90,7 +90,7 @@ impl Desk {
         self.publish(id, None, "h").await;
         let mut worker = Worker::new(&self.store, &["h"], at(0)).await;
         let lease = worker.claim(1, at(0)).await.remove(0).lease;
-        let verdict = Verdict::Bury {
+        let verdict = Verdict::DeadLetter {
             error: ERROR.to_owned(),
             charge: true,
         };

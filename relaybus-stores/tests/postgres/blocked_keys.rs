@@ -10,7 +10,9 @@ use relaybus::store::{
 };
 use relaybus_servers::Started;
 use relaybus_stores::PostgresStore;
-use relaybus_testing::store_suite::kit::{self, Worker, again, append, at, buried, event, handler};
+use relaybus_testing::store_suite::kit::{
+    self, Worker, again, append, at, dead_lettered, event, handler,
+};
 use sqlx::{AssertSqlSafe, Connection, Executor, PgConnection};
 
 use crate::admin_kit::step;
@@ -256,7 +258,7 @@ async fn block(worker: &mut Worker<PostgresStore>, blocker: Blocker, rows: usize
         let verdict = if blocker == Blocker::Retry {
             again(at(9_000))
         } else {
-            buried()
+            dead_lettered()
         };
         let heads = worker.claim_all(keys, at(1)).await.into_iter();
         let failed = heads.map(|head| Settlement::new(head.lease, verdict.clone()));

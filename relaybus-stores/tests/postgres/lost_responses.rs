@@ -377,7 +377,7 @@ async fn answer_to(
     request.claim = (kind != "completes").then(|| ClaimRequest::new(&worker.slots, 5, 1));
     request.sweep = kind == "sweeps";
     if kind == "settles" {
-        let verdict = Verdict::Bury {
+        let verdict = Verdict::DeadLetter {
             error: "{}".to_owned(),
             charge: true,
         };

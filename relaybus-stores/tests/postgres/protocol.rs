@@ -208,13 +208,13 @@ async fn a_requeued_delivery_is_claimed_while_its_key_stays_busy() {
         .unwrap();
     let mut worker = Worker::new(&store, &["h"], at(0)).await;
     let head = worker.claim(1, at(1)).await;
-    let bury = Verdict::Bury {
+    let dead_letter = Verdict::DeadLetter {
         error: "{}".to_owned(),
         charge: true,
     };
     assert_eq!(
         worker
-            .settle(Settlement::new(head[0].lease.clone(), bury), at(1))
+            .settle(Settlement::new(head[0].lease.clone(), dead_letter), at(1))
             .await,
         Settled::Applied
     );

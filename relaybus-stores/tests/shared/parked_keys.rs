@@ -8,7 +8,7 @@ use relaybus::store::{
     ClaimRequest, Completed, EventStore, HandlerSlots, Run, RunPart, Settlement, TurnRequest,
 };
 use relaybus_testing::store_suite::kit::{
-    Draft, Worker, again, append, at, buried, event, handler, ids,
+    Draft, Worker, again, append, at, dead_lettered, event, handler, ids,
 };
 
 /// The number of other keys, which have one event each.
@@ -25,7 +25,7 @@ pub(crate) enum Blocker {
 pub(crate) async fn block_keys<S: EventStore>(store: &Arc<S>, blocker: Blocker, count: usize) {
     let verdict = match blocker {
         Blocker::Retry => again(at(9_000)),
-        Blocker::ParkedDeadLetter => buried(),
+        Blocker::ParkedDeadLetter => dead_lettered(),
     };
     append(&**store, events("head", "blocked", count), at(0)).await;
     let mut worker = Worker::open_parking(store, &["h"], at(1)).await;

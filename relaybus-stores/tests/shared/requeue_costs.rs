@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use relaybus::event::EventId;
 use relaybus::store::{DeliveryId, EventStore, Requeued, Settlement};
-use relaybus_testing::store_suite::kit::{Worker, append, at, buried, event, handler};
+use relaybus_testing::store_suite::kit::{Worker, append, at, dead_lettered, event, handler};
 
 const PAGE: usize = 100;
 
@@ -22,10 +22,10 @@ pub(crate) async fn a_page_costs_at_most<S: EventStore>(
     append(&**store, (0..PAGE).map(draft), at(0)).await;
     let mut worker = Worker::open(store, &["h", "i"], at(1)).await;
     let claimed = worker.claim_all(2 * PAGE, at(1)).await.into_iter();
-    let burials: Vec<Settlement> = claimed
-        .map(|one| Settlement::new(one.lease, buried()))
+    let dead_letters: Vec<Settlement> = claimed
+        .map(|one| Settlement::new(one.lease, dead_lettered()))
         .collect();
-    worker.settle_many(&burials, at(1)).await;
+    worker.settle_many(&dead_letters, at(1)).await;
     worker.close(at(1)).await;
     // Besides the dead letters, the request lists two pending deliveries, an unknown event and a duplicate id.
     append(&**store, (PAGE..PAGE + 2).map(draft), at(2)).await;

@@ -7,7 +7,9 @@ use relaybus::store::operate::{Change, Step};
 use relaybus::store::{
     ClaimRequest, Completed, EventStore, HandlerSlots, RunPart, Settlement, TurnRequest,
 };
-use relaybus_testing::store_suite::kit::{Worker, again, append, at, buried, event, handler};
+use relaybus_testing::store_suite::kit::{
+    Worker, again, append, at, dead_lettered, event, handler,
+};
 
 /// A worker that polls once per simulated second.
 pub(crate) struct Poller<S: EventStore> {
@@ -28,7 +30,11 @@ impl<S: EventStore> Poller<S> {
         let mut worker = Worker::open_parking(store, &["h"], at(1)).await;
         for head in worker.claim_all(2, at(1)).await {
             let parks = head.lease.event_id.as_str() == "parked";
-            let verdict = if parks { buried() } else { again(at(200)) };
+            let verdict = if parks {
+                dead_lettered()
+            } else {
+                again(at(200))
+            };
             worker
                 .settle_many(&[Settlement::new(head.lease, verdict)], at(1))
                 .await;

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use relaybus::store::EventStore;
 use relaybus::store::operate::{Change, Listing};
-use relaybus_testing::store_suite::kit::{Worker, append, at, buried, event, handler, ids};
+use relaybus_testing::store_suite::kit::{Worker, append, at, dead_lettered, event, handler, ids};
 
 use crate::kit::{Fixture, act, execute};
 use crate::parked_keys::{
@@ -49,7 +49,7 @@ async fn an_operator_can_unpark_a_key_after_an_older_release_deleted_the_dead_le
     append(&*store, ["k1", "k2"].map(|id| event(id).key("k")), at(0)).await;
     let mut worker = Worker::open_parking(&store, &["h"], at(1)).await;
     let head = worker.claim_event("k1", at(1)).await;
-    worker.settle(&head.lease, buried(), at(1)).await;
+    worker.settle(&head.lease, dead_lettered(), at(1)).await;
     execute(store.path(), "DELETE FROM relaybus_dead".to_owned()).await;
     let listing = Listing::Unfinished(handler("h"));
     let page = store.parts().admin.page(&listing, None, 10).await;

@@ -127,7 +127,7 @@ impl InMemoryBroker {
         self.changed();
     }
 
-    pub(super) fn bury(&self, message: &Message<'static>, reason: &str) {
+    pub(super) fn dead_letter(&self, message: &Message<'static>, reason: &str) {
         let mut dead = message.clone();
         let reason = reason.to_owned().into_bytes();
         dead.headers

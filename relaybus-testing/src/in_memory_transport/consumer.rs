@@ -78,7 +78,7 @@ impl Consumer {
                 Ok(event) => events.push((message, Received::new(event, topic))),
                 Err(refusal) => {
                     self.inbox.invalid(topic, refusal.reason());
-                    self.broker.bury(message, refusal.reason());
+                    self.broker.dead_letter(message, refusal.reason());
                 }
             }
         }
@@ -88,7 +88,7 @@ impl Consumer {
             if let Ok(answers) = self.inbox.receive_all(received.clone()).await {
                 for (message, answer) in messages.iter().zip(answers) {
                     if let Err(error) = answer {
-                        self.broker.bury(message, &error.to_string());
+                        self.broker.dead_letter(message, &error.to_string());
                     }
                 }
                 self.broker.commit(&self.group, self.member, topic, batch);

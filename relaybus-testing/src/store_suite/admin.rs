@@ -8,7 +8,7 @@ use relaybus::store::{
 };
 
 use super::StoreFactory;
-use super::kit::{Rig, again, append_in, at, begin, buried, event, handler};
+use super::kit::{Rig, again, append_in, at, begin, dead_lettered, event, handler};
 
 /// Checks that the store's statistics count the deliveries by status.
 pub async fn statistics_count_by_status<F: StoreFactory>(f: &F) {
@@ -28,7 +28,9 @@ pub async fn statistics_count_by_status<F: StoreFactory>(f: &F) {
         .await;
     let mut worker = rig.worker(&["h"], at(1)).await;
     let claimed = worker.claim_all(6, at(1)).await;
-    worker.settle(&claimed[0].lease, buried(), at(2)).await;
+    worker
+        .settle(&claimed[0].lease, dead_lettered(), at(2))
+        .await;
     worker.settle(&claimed[1].lease, again(at(90)), at(2)).await;
     worker.complete(&claimed[2], at(2)).await;
     let statistics = rig.statistics(at(3)).await;
@@ -151,7 +153,7 @@ pub async fn the_backlog_names_every_handler<F: StoreFactory>(f: &F) {
     let mut worker = rig.worker(&["dead", "done"], at(1)).await;
     for claimed in worker.claim_all(2, at(1)).await {
         if claimed.lease.handler == "dead" {
-            worker.settle(&claimed.lease, buried(), at(1)).await;
+            worker.settle(&claimed.lease, dead_lettered(), at(1)).await;
         } else {
             worker.complete(&claimed, at(1)).await;
         }
@@ -203,7 +205,7 @@ pub async fn lists_are_filtered<F: StoreFactory>(f: &F) {
         .iter()
         .find(|claimed| claimed.event.id == *"e3")
         .expect("e3 is unkeyed");
-    worker.settle(&dead.lease, buried(), at(2)).await;
+    worker.settle(&dead.lease, dead_lettered(), at(2)).await;
     let names = |records: Vec<relaybus::store::DeliveryRecord>| {
         records
             .iter()

@@ -15,7 +15,8 @@ use relaybus::store::{
 
 use super::StoreFactory;
 use super::kit::{
-    Rig, Worker, after_the_lease, append_in, at, begin, buried, event, handler, ids, sorted_ids,
+    Rig, Worker, after_the_lease, append_in, at, begin, dead_lettered, event, handler, ids,
+    sorted_ids,
 };
 
 /// Checks that a delivery that is completed in its handler's transaction is removed when that transaction commits.
@@ -353,7 +354,9 @@ pub async fn inspect_tells_what_became_of_a_lease<F: StoreFactory>(f: &F) {
     worker
         .settle(&claimed[0].lease, super::kit::again(at(50)), at(2))
         .await;
-    worker.settle(&claimed[1].lease, buried(), at(2)).await;
+    worker
+        .settle(&claimed[1].lease, dead_lettered(), at(2))
+        .await;
     worker.complete(&claimed[2], at(2)).await;
     worker
         .settle(&claimed[4].lease, Verdict::Release, at(2))

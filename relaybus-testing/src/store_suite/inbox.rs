@@ -8,7 +8,7 @@ use relaybus::{Error, store::EventStore};
 
 use super::StoreFactory;
 use super::kit::{
-    Draft, Rig, append, append_in, at, batch, begin, buried, event, handler, ids, refused,
+    Draft, Rig, append, append_in, at, batch, begin, dead_lettered, event, handler, ids, refused,
     refused_in, sorted_ids,
 };
 
@@ -106,7 +106,7 @@ pub async fn a_dead_delivery_is_not_revived<F: StoreFactory>(f: &F) {
     rig.append([event("e1")], at(0)).await;
     let mut worker = rig.worker(&["h"], at(1)).await;
     let claimed = worker.claim_event("e1", at(1)).await;
-    worker.settle(&claimed.lease, buried(), at(2)).await;
+    worker.settle(&claimed.lease, dead_lettered(), at(2)).await;
     assert_eq!(
         rig.append([event("e1")], at(3)).await,
         [AppendOutcome::Known { added: 0 }]
@@ -292,7 +292,7 @@ pub async fn an_id_of_another_type_is_refused<F: StoreFactory>(f: &F) {
     rig.append([event("e3")], at(0)).await;
     let mut worker = rig.worker(&["h", "other"], at(1)).await;
     let dead = worker.claim_event("e3", at(1)).await;
-    worker.settle(&dead.lease, buried(), at(1)).await;
+    worker.settle(&dead.lease, dead_lettered(), at(1)).await;
     rig.append(
         [
             event("e1"),

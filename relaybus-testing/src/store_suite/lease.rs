@@ -232,7 +232,7 @@ pub async fn a_poison_delivery_is_charged_every_time<F: StoreFactory>(f: &F) {
     }
     let mut careful = rig.worker(&["h"], now).await;
     let poison = careful.claim_event("e1", now).await;
-    let verdict = Verdict::Bury {
+    let verdict = Verdict::DeadLetter {
         error: super::kit::failure(),
         charge: false,
     };

@@ -8,7 +8,7 @@ use relaybus::{event::OrderingKey, store::EventStore};
 
 use super::StoreFactory;
 use super::kit::{
-    Rig, Worker, after_the_lease, again, at, begin, buried, event, handler, ids, sorted_ids,
+    Rig, Worker, after_the_lease, again, at, begin, dead_lettered, event, handler, ids, sorted_ids,
 };
 
 /// Checks that deliveries with the same ordering key are claimed one at a time.
@@ -99,7 +99,7 @@ pub async fn a_dead_head_releases_its_key<F: StoreFactory>(f: &F) {
     for dead in ["e1", "e2"] {
         let head = worker.claim_event(dead, at(1)).await;
         assert_eq!(
-            worker.settle(&head.lease, buried(), at(2)).await,
+            worker.settle(&head.lease, dead_lettered(), at(2)).await,
             Settled::Applied
         );
     }
@@ -153,7 +153,7 @@ pub async fn a_requeued_head_goes_before_waiting_followers<F: StoreFactory>(f: &
         .await;
     let mut worker = rig.worker(&["h"], at(1)).await;
     let head = worker.claim_event("e1", at(1)).await;
-    worker.settle(&head.lease, buried(), at(2)).await;
+    worker.settle(&head.lease, dead_lettered(), at(2)).await;
     assert_eq!(
         rig.store()
             .parts()
@@ -174,7 +174,7 @@ pub async fn a_requeued_head_waits_for_a_running_follower<F: StoreFactory>(f: &F
         .await;
     let mut worker = rig.worker(&["h"], at(1)).await;
     let head = worker.claim_event("e1", at(1)).await;
-    worker.settle(&head.lease, buried(), at(2)).await;
+    worker.settle(&head.lease, dead_lettered(), at(2)).await;
     let follower = worker.claim_event("e2", at(3)).await;
     assert_eq!(
         rig.store()
@@ -199,7 +199,7 @@ pub async fn a_failed_follower_waits_for_a_requeued_head<F: StoreFactory>(f: &F)
         .await;
     let mut worker = rig.worker(&["h"], at(1)).await;
     let head = worker.claim_event("e1", at(1)).await;
-    worker.settle(&head.lease, buried(), at(2)).await;
+    worker.settle(&head.lease, dead_lettered(), at(2)).await;
     let follower = worker.claim_event("e2", at(3)).await;
     rig.store()
         .parts()
@@ -325,7 +325,7 @@ pub async fn requeued_deliveries_run_in_their_order<F: StoreFactory>(f: &F) {
     let mut worker = rig.worker(&["h"], at(1)).await;
     for name in ["e1", "e2", "e3"] {
         let head = worker.claim_event(name, at(1)).await;
-        worker.settle(&head.lease, buried(), at(1)).await;
+        worker.settle(&head.lease, dead_lettered(), at(1)).await;
     }
     let wanted: Vec<DeliveryId> = ["e3", "e1", "e2"]
         .map(|id| DeliveryId::new(handler("h"), relaybus::event::EventId::new(id).unwrap()))
@@ -499,7 +499,7 @@ pub async fn an_event_outside_the_order_stays_outside<F: StoreFactory>(f: &F) {
     );
     let loose = worker.claim_event("loose", at(2)).await;
     assert_eq!(
-        worker.settle(&loose.lease, buried(), at(2)).await,
+        worker.settle(&loose.lease, dead_lettered(), at(2)).await,
         Settled::Applied
     );
     let id = loose.lease.delivery_id();

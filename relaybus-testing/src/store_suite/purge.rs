@@ -11,7 +11,7 @@ use relaybus::store::{
 use relaybus::{clock::Timestamp, store::EventStore};
 
 use super::StoreFactory;
-use super::kit::{Rig, again, at, buried, event, handler, ids};
+use super::kit::{Rig, again, at, dead_lettered, event, handler, ids};
 
 fn day(n: i64) -> Timestamp {
     at(n * 86_400)
@@ -171,7 +171,9 @@ pub async fn unfinished_events_stay<F: StoreFactory>(f: &F) {
     let mut worker = rig.worker(&["dead", "retry", "running"], day(0)).await;
     let mut claimed = worker.claim_all(3, day(0)).await;
     claimed.sort_by(|a, b| a.event.id.cmp(&b.event.id));
-    worker.settle(&claimed[0].lease, buried(), day(0)).await;
+    worker
+        .settle(&claimed[0].lease, dead_lettered(), day(0))
+        .await;
     worker
         .settle(&claimed[1].lease, again(day(100)), day(0))
         .await;
@@ -197,7 +199,7 @@ pub async fn dead_deliveries_go_when_asked_for<F: StoreFactory>(f: &F) {
     for (name, when) in [("old", day(1)), ("young", day(12))] {
         rig.append([event(name)], when).await;
         let claimed = worker.claim_event(name, when).await;
-        worker.settle(&claimed.lease, buried(), when).await;
+        worker.settle(&claimed.lease, dead_lettered(), when).await;
     }
     keep_one(&rig, day(20)).await;
     let purged = purge_all(&**rig.store(), &dead_before(day(6), 1_000)).await;
@@ -222,7 +224,7 @@ pub async fn events_of_purged_dead_deliveries_go<F: StoreFactory>(f: &F) {
         .await;
     let mut worker = rig.worker(&["h"], day(0)).await;
     for claimed in worker.claim_all(2, day(0)).await {
-        worker.settle(&claimed.lease, buried(), day(0)).await;
+        worker.settle(&claimed.lease, dead_lettered(), day(0)).await;
     }
     keep_one(&rig, day(20)).await;
     let mut request = completed_before(day(10), 1_000);
@@ -269,7 +271,7 @@ pub async fn nothing_goes_unasked<F: StoreFactory>(f: &F) {
     let mut worker = rig.worker(&["h"], day(0)).await;
     for claimed in worker.claim_all(2, day(0)).await {
         if claimed.event.id == *"dead" {
-            worker.settle(&claimed.lease, buried(), day(0)).await;
+            worker.settle(&claimed.lease, dead_lettered(), day(0)).await;
         } else {
             worker.complete(&claimed, day(0)).await;
         }
@@ -336,7 +338,7 @@ pub async fn a_purge_leaves_waiting_keys_alone<F: StoreFactory>(f: &F) {
     let first = worker.claim_event("e0", day(0)).await;
     worker.complete(&first, day(0)).await;
     let second = worker.claim_event("e1", day(0)).await;
-    worker.settle(&second.lease, buried(), day(0)).await;
+    worker.settle(&second.lease, dead_lettered(), day(0)).await;
     let third = worker.claim_event("e2", day(0)).await;
     worker.settle(&third.lease, again(day(30)), day(0)).await;
     keep_one(&rig, day(20)).await;

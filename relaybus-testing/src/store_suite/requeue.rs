@@ -4,7 +4,7 @@ use relaybus::event::EventId;
 use relaybus::store::{Claimed, DeliveryId, DeliveryStatus, EventStore, Requeued, Settled};
 
 use super::StoreFactory;
-use super::kit::{Rig, again, at, buried, event, handler, ids};
+use super::kit::{Rig, again, at, dead_lettered, event, handler, ids};
 
 fn delivery(handler_name: &str, event_id: &str) -> DeliveryId {
     DeliveryId::new(handler(handler_name), EventId::new(event_id).unwrap())
@@ -17,7 +17,9 @@ pub async fn only_dead_deliveries_are_requeued<F: StoreFactory>(f: &F) {
     let mut worker = rig.worker(&["h"], at(1)).await;
     let mut claimed = worker.claim_all(3, at(1)).await;
     claimed.sort_by(|a, b| a.event.id.cmp(&b.event.id));
-    worker.settle(&claimed[0].lease, buried(), at(2)).await;
+    worker
+        .settle(&claimed[0].lease, dead_lettered(), at(2))
+        .await;
     worker.complete(&claimed[1], at(2)).await;
     rig.append([event("waits").due(at(900))], at(2)).await;
     let wanted = [
@@ -70,7 +72,7 @@ pub async fn a_requeued_delivery_starts_over<F: StoreFactory>(f: &F) {
             .await;
     }
     let dead = worker.claim_event("e1", at(5)).await;
-    worker.settle(&dead.lease, buried(), at(6)).await;
+    worker.settle(&dead.lease, dead_lettered(), at(6)).await;
     assert_eq!(
         rig.delivery("h", "e1", at(6)).await.expect("dead").attempts,
         4
@@ -107,7 +109,7 @@ pub async fn a_repeated_id_is_requeued_once<F: StoreFactory>(f: &F) {
     rig.append([event("e1")], at(0)).await;
     let mut worker = rig.worker(&["h"], at(1)).await;
     let dead: Claimed = worker.claim_event("e1", at(1)).await;
-    worker.settle(&dead.lease, buried(), at(2)).await;
+    worker.settle(&dead.lease, dead_lettered(), at(2)).await;
     let twice: [DeliveryId; 2] = [delivery("h", "e1"), delivery("h", "e1")];
     assert_eq!(
         rig.store().parts().requeue(&twice, at(3)).await.unwrap(),
@@ -123,7 +125,7 @@ pub async fn requeueing_twice_changes_nothing<F: StoreFactory>(f: &F) {
     rig.append([event("e1")], at(0)).await;
     let mut worker = rig.worker(&["h"], at(1)).await;
     let dead = worker.claim_event("e1", at(1)).await;
-    worker.settle(&dead.lease, buried(), at(2)).await;
+    worker.settle(&dead.lease, dead_lettered(), at(2)).await;
     assert_eq!(
         rig.store()
             .parts()

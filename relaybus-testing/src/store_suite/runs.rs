@@ -8,7 +8,9 @@ use relaybus::store::{
 };
 
 use super::StoreFactory;
-use super::kit::{Draft, LOOKS, Rig, after_the_lease, again, at, buried, event, ids, sorted_ids};
+use super::kit::{
+    Draft, LOOKS, Rig, after_the_lease, again, at, dead_lettered, event, ids, sorted_ids,
+};
 
 fn of_key(names: &[&str]) -> Vec<Draft> {
     names.iter().map(|name| event(name).key("k")).collect()
@@ -258,12 +260,12 @@ pub async fn tokens_of_the_rest_end<F: StoreFactory>(f: &F) {
 
 /// Checks that a dead letter does not block the rest of its batch. A worker claims a batch of deliveries with the same
 /// ordering key and dead-letters one of them. The remaining deliveries must be available to claim again immediately.
-pub async fn a_buried_element_lets_the_rest_go_on<F: StoreFactory>(f: &F) {
+pub async fn a_dead_lettered_element_lets_the_rest_go_on<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     rig.append(of_key(&["e1", "e2", "e3"]), at(0)).await;
     let mut worker = rig.worker(&["h"], at(1)).await;
     let run = worker.claim_run(3, &["e1", "e2", "e3"], at(1)).await;
-    let mut settlement = Settlement::new(run[0].lease.clone(), buried());
+    let mut settlement = Settlement::new(run[0].lease.clone(), dead_lettered());
     settlement.rest = vec![run[1].lease.clone(), run[2].lease.clone()];
     assert_eq!(
         worker.settle_many(&[settlement], at(2)).await,
@@ -437,7 +439,7 @@ pub async fn a_requeue_waits_for_a_run<F: StoreFactory>(f: &F) {
     rig.append(of_key(&["e0", "e1", "e2", "e3"]), at(0)).await;
     let mut worker = rig.worker(&["h"], at(1)).await;
     let dead = worker.claim_event("e0", at(1)).await;
-    worker.settle(&dead.lease, buried(), at(1)).await;
+    worker.settle(&dead.lease, dead_lettered(), at(1)).await;
     let run = worker.claim_run(2, &["e1", "e2"], at(2)).await;
     assert_eq!(
         rig.store()

@@ -7,7 +7,7 @@ use relaybus::store::{
 };
 
 use super::StoreFactory;
-use super::kit::{Rig, again, at, buried, event, failure, ids};
+use super::kit::{Rig, again, at, dead_lettered, event, failure, ids};
 
 /// Checks that a delivery that is rescheduled after a failure runs again when it is due. One attempt is counted, and
 /// the error is recorded.
@@ -103,13 +103,13 @@ pub async fn a_postponed_delivery_costs_no_attempt<F: StoreFactory>(f: &F) {
 }
 
 /// Checks that a dead-lettered delivery is kept together with its error, and is never claimed again.
-pub async fn a_buried_delivery_is_dead<F: StoreFactory>(f: &F) {
+pub async fn a_dead_lettered_delivery_is_dead<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     rig.append([event("e1")], at(0)).await;
     let mut worker = rig.worker(&["h"], at(1)).await;
     let claimed = worker.claim_event("e1", at(1)).await;
     assert_eq!(
-        worker.settle(&claimed.lease, buried(), at(2)).await,
+        worker.settle(&claimed.lease, dead_lettered(), at(2)).await,
         Settled::Applied
     );
     worker.expect_nothing(at(3)).await;
@@ -122,12 +122,12 @@ pub async fn a_buried_delivery_is_dead<F: StoreFactory>(f: &F) {
 }
 
 /// Checks that a delivery that did not run can be dead-lettered without counting an attempt.
-pub async fn burying_may_charge_nothing<F: StoreFactory>(f: &F) {
+pub async fn dead_lettering_may_charge_nothing<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     rig.append([event("e1")], at(0)).await;
     let mut worker = rig.worker(&["h"], at(1)).await;
     let claimed = worker.claim_event("e1", at(1)).await;
-    let verdict = Verdict::Bury {
+    let verdict = Verdict::DeadLetter {
         error: failure(),
         charge: false,
     };
@@ -280,7 +280,7 @@ pub async fn settling_twice_changes_nothing<F: StoreFactory>(f: &F) {
     let mut worker = rig.worker(&["h"], at(1)).await;
     let mut claimed = worker.claim_all(3, at(1)).await;
     claimed.sort_by(|a, b| a.event.id.cmp(&b.event.id));
-    let verdicts = [again(at(50)), Verdict::Release, buried()];
+    let verdicts = [again(at(50)), Verdict::Release, dead_lettered()];
     let settlements: Vec<Settlement> = claimed
         .iter()
         .zip(verdicts)
@@ -331,7 +331,7 @@ pub async fn settlements_are_answered_in_their_order<F: StoreFactory>(f: &F) {
             lease.token.claims += i64::from(n == 7);
             Settlement::new(
                 lease,
-                [again(at(100)), buried(), Verdict::Release][n % 3].clone(),
+                [again(at(100)), dead_lettered(), Verdict::Release][n % 3].clone(),
             )
         })
         .collect();
@@ -359,7 +359,7 @@ pub async fn an_older_attempt_is_fenced<F: StoreFactory>(f: &F) {
     let new = worker.claim_all(2, at(1)).await;
     for stale in &old {
         assert_eq!(worker.complete(stale, at(2)).await, Settled::Lost);
-        for verdict in [again(at(3)), buried(), Verdict::Release] {
+        for verdict in [again(at(3)), dead_lettered(), Verdict::Release] {
             assert_eq!(
                 worker.settle(&stale.lease, verdict, at(2)).await,
                 Settled::Lost
@@ -390,7 +390,7 @@ pub async fn an_attempt_ends_once<F: StoreFactory>(f: &F) {
     worker.complete(done, at(2)).await;
     assert_eq!(worker.complete(again_, at(3)).await, Settled::Lost);
     assert_eq!(worker.complete(back, at(3)).await, Settled::Lost);
-    for verdict in [again(at(3)), buried(), Verdict::Release] {
+    for verdict in [again(at(3)), dead_lettered(), Verdict::Release] {
         assert_eq!(
             worker.settle(&done.lease, verdict, at(3)).await,
             Settled::Gone

@@ -112,8 +112,8 @@ macro_rules! store_cases {
                 a_rescheduled_delivery_comes_back_when_due
                 a_reschedule_into_the_past_is_due_at_once
                 a_postponed_delivery_costs_no_attempt
-                a_buried_delivery_is_dead
-                burying_may_charge_nothing
+                a_dead_lettered_delivery_is_dead
+                dead_lettering_may_charge_nothing
                 a_released_delivery_goes_back_as_it_was
                 a_release_keeps_earlier_attempts
                 a_completed_delivery_is_gone
@@ -175,7 +175,7 @@ macro_rules! store_cases {
                 a_repeated_completion_keeps_the_run
                 a_failed_element_gives_back_the_rest
                 tokens_of_the_rest_end
-                a_buried_element_lets_the_rest_go_on
+                a_dead_lettered_element_lets_the_rest_go_on
                 a_released_run_goes_back_uncharged
                 a_late_settlement_of_a_run_changes_nothing
                 a_takeover_charges_only_the_head_of_a_run

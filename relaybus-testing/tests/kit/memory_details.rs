@@ -9,7 +9,9 @@ use relaybus::store::{
     ClaimRequest, DeliveryQuery, EventStore, HandlerSlots, LeaseState, Settled, TurnRequest,
     Verdict,
 };
-use relaybus_testing::store_suite::kit::{Draft, Worker, append, at, buried, event, handler};
+use relaybus_testing::store_suite::kit::{
+    Draft, Worker, append, at, dead_lettered, event, handler,
+};
 
 async fn store_with(events: impl IntoIterator<Item = Draft>) -> Arc<MemoryStore> {
     let store: Arc<MemoryStore> = Arc::new(MemoryStore::new());
@@ -49,7 +51,7 @@ async fn a_session_cannot_complete_a_delivery_that_another_session_claimed() {
     let claimed = one.claim_event("a", at(1)).await;
     assert_eq!(two.complete(&claimed, at(1)).await, Settled::Lost);
     assert_eq!(
-        two.settle(&claimed.lease, buried(), at(1)).await,
+        two.settle(&claimed.lease, dead_lettered(), at(1)).await,
         Settled::Lost
     );
     assert_eq!(

@@ -249,17 +249,17 @@ pub(crate) async fn route(
     runs: &[Vec<Envelope>],
 ) -> Vec<String> {
     let sends = runs.iter().map(|run| async move {
-        let (mut rest, mut buried): (Vec<&Envelope>, _) = (run.iter().collect(), Vec::new());
+        let (mut rest, mut dead_lettered): (Vec<&Envelope>, _) = (run.iter().collect(), Vec::new());
         while let (confirmed, Err(error)) = send(transport, topic, &rest).await {
             rest.drain(..confirmed);
             if error.is_retryable() {
                 // sleep: the backoff before a retry.
                 tokio::time::sleep(MOMENT).await;
             } else {
-                buried.push(rest.remove(0).id.to_string());
+                dead_lettered.push(rest.remove(0).id.to_string());
             }
         }
-        buried
+        dead_lettered
     });
     tokio::time::timeout(WAIT_TIMEOUT, join_all(sends))
         .await

@@ -203,12 +203,12 @@ async fn only_a_sender_can_start_during_an_outage(kafka: &Kafka) {
     eventually("the timeout names its cause", says_why).await;
 
     // Many more sends than the queue has room for.
-    let (buried, ()) = tokio::join!(route(&sender, &topic, &runs), async {
+    let (dead_lettered, ()) = tokio::join!(route(&sender, &topic, &runs), async {
         kafka.proxy().resume()
     });
     let ids = cluster.ids(&topic).await;
     assert_in_order(&ids, 500);
-    assert_eq!((ids.len(), buried.len()), (500, 0));
+    assert_eq!((ids.len(), dead_lettered.len()), (500, 0));
     until("it is ready", || sender.is_ready()).await;
     sender.close().await.unwrap();
 }

@@ -191,8 +191,9 @@ async fn sends_report_a_missing_topic_and_succeed_once_it_is_created() {
         })
         .await;
         let (runs, topics) = (runs(5, 0..20), [new_topic(&topic, 2)]);
-        let (buried, ()) = tokio::join!(route(&sender, &topic, &runs), cluster.create(&topics));
-        assert!(buried.is_empty() && sender.is_ready());
+        let (dead_lettered, ()) =
+            tokio::join!(route(&sender, &topic, &runs), cluster.create(&topics));
+        assert!(dead_lettered.is_empty() && sender.is_ready());
         assert_in_order(&cluster.ids(&topic).await, 100);
         cluster.delete(&topic).await;
     }

@@ -49,7 +49,7 @@ pub(super) fn failed(engine: &Engine, failure: &PendingFailure) {
     );
     if let Some(spec) = spec {
         match &failure.settlement.verdict {
-            Verdict::Bury { error, .. } => spec.meter.died(ErrorId::of(&spec.id, error)),
+            Verdict::DeadLetter { error, .. } => spec.meter.died(ErrorId::of(&spec.id, error)),
             _ if failure.is_requested || failure.left_to == Some(Successor::Healthy) => {}
             _ => spec.meter.failed(),
         }

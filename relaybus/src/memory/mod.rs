@@ -394,7 +394,7 @@ impl StoreSession for MemorySession {
                 .map(|settlement| state.settle(self.id, settlement, now))
                 .collect();
             drop(state);
-            // A failure is due later, and whoever buried a delivery claims what it released. Only a
+            // A failure is due later, and whoever dead-lettered a delivery claims what it released. Only a
             // release hands work to others.
             let is_release = |(settlement, settled): (&Settlement, &Settled)| {
                 settlement.verdict == Verdict::Release && *settled == Settled::Applied

@@ -93,7 +93,7 @@ impl State {
             Verdict::Release | Verdict::Join { .. } => return self.give_back(place),
             Verdict::Reschedule { due_at, error } => (error, 1, Some(*due_at)),
             Verdict::Postpone { due_at, error } => (error, 0, Some(*due_at)),
-            Verdict::Bury { error, charge } => (error, u32::from(*charge), None),
+            Verdict::DeadLetter { error, charge } => (error, u32::from(*charge), None),
         };
         let handler = &self.queues[place.queue].handler;
         let (status, error_id) = match due_at {

@@ -195,7 +195,7 @@ impl AfterCrash {
         let (error, attempts) = match &mut verdict {
             Verdict::Reschedule { error, .. } => (error, attempts.saturating_add(1)),
             Verdict::Postpone { error, .. } => (error, attempts),
-            Verdict::Bury { .. } | Verdict::Release | Verdict::Join { .. } => return verdict,
+            Verdict::DeadLetter { .. } | Verdict::Release | Verdict::Join { .. } => return verdict,
         };
         if let Some(fields) = error.strip_suffix('}') {
             *error = format!("{fields},\"attempts\":{attempts}}}");

@@ -90,8 +90,8 @@ pub enum Verdict {
     },
     /// Dead-letters the delivery, because it failed permanently. Later deliveries with the same key are unblocked,
     /// unless the handler is listed in [`SessionRequest::parking`](super::SessionRequest::parking).
-    #[doc(alias = "dead-letter", alias = "dlq")]
-    Bury {
+    #[doc(alias = "dlq")]
+    DeadLetter {
         /// The failure, as the JSON text of an [`crate::error::ErrorInfo`].
         error: String,
         /// Whether to count an attempt. This is `true` if the handler ran.

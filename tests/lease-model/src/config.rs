@@ -87,7 +87,7 @@ pub struct Config {
     /// stored.
     pub replay: u8,
     /// Whether a failed attempt may dead-letter its delivery.
-    pub bury: bool,
+    pub dead_letters: bool,
     /// Whether the statement that claims deliveries reads and writes in two steps, so that other steps can interleave.
     pub apart: bool,
     /// Whether workers hold liveness locks.
@@ -126,7 +126,7 @@ impl Config {
             run: 1,
             transactional: 0,
             replay: 0,
-            bury: false,
+            dead_letters: false,
             apart: false,
             signs: false,
             key_marks: false,
@@ -286,8 +286,8 @@ impl Config {
 
     /// Lets a failed attempt dead-letter its delivery.
     #[must_use]
-    pub fn bury(mut self) -> Self {
-        self.bury = true;
+    pub fn dead_letters(mut self) -> Self {
+        self.dead_letters = true;
         self
     }
 

@@ -58,7 +58,7 @@ pub fn every() -> Vec<Config> {
     all.extend(["bc", "bp", "bx", "bf", "bd", "blw"].map(run_of_two));
     all.extend(["bl", "bx", "bb", "bw", "xw"].map(two_lanes));
     all.extend(["cfqv", "lqv", "pqv"].map(requeued));
-    all.push(requeued("fqv").bury().transactional(A).late());
+    all.push(requeued("fqv").dead_letters().transactional(A).late());
     all.extend(
         ["nnlp", "nnd", "nnlh", "nnlx", "nnlcr"].map(|letters| one_delivery(letters).numbers(3)),
     );
@@ -262,8 +262,18 @@ fn keys() -> Vec<Config> {
     );
     all.push(chain("run of 1", "cp").keyed(0, 0));
     all.push(chain("run of 1", "clfr").keyed(0, 0));
-    all.push(chain("run of 2, buried", "cf").keyed(0, 0).runs(2).bury());
-    all.push(chain("run of 2, buried", "clfq").keyed(0, 0).runs(2).bury());
+    all.push(
+        chain("run of 2, dead-lettered", "cf")
+            .keyed(0, 0)
+            .runs(2)
+            .dead_letters(),
+    );
+    all.push(
+        chain("run of 2, dead-lettered", "clfq")
+            .keyed(0, 0)
+            .runs(2)
+            .dead_letters(),
+    );
     all.extend(["q", "clfq"].map(requeued));
     let two = |letters: &str| {
         Config::new(&format!("2 keys, 2 lanes, {letters}"), &[A, A])

@@ -51,13 +51,13 @@ pub(crate) fn execute(config: &Config, state: &mut State, owner: Owner, stmt: &S
             turn,
             running,
             rescheduled,
-            buried,
+            dead_lettered,
             released,
             claims,
         } => {
             let verdicts = [
                 (*rescheduled, Row::Later),
-                (*buried, Row::Dead),
+                (*dead_lettered, Row::Dead),
                 (*released, Row::Due),
             ];
             settle(config, state, owner, *turn, *running, verdicts, claims)

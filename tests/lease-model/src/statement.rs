@@ -43,7 +43,7 @@ pub(crate) enum Stmt {
         turn: u8,
         running: u8,
         rescheduled: u8,
-        buried: u8,
+        dead_lettered: u8,
         released: u8,
         claims: [u8; D],
     },

@@ -334,7 +334,7 @@ impl Steps<'_> {
             finish(config, state, worker, place)
         });
         for (name, how) in [("fails", Hold::Failed), ("fails for good", Hold::Fatal)] {
-            if how == Hold::Fatal && (!config.bury || zombie) {
+            if how == Hold::Fatal && (!config.dead_letters || zombie) {
                 continue;
             }
             self.add(zombie, worker, (name, "", one), |state| {

@@ -171,7 +171,7 @@ pub(crate) fn send_settlement(config: &Config, state: &mut State, worker: usize)
     } else {
         me.failures()
     };
-    let (rescheduled, buried) = (
+    let (rescheduled, dead_lettered) = (
         me.holds(|hold| hold == Hold::Failed),
         me.holds(|hold| hold == Hold::Fatal),
     );
@@ -180,7 +180,7 @@ pub(crate) fn send_settlement(config: &Config, state: &mut State, worker: usize)
         turn: me.turn + 1,
         running: me.in_hand() & !ending,
         rescheduled: rescheduled & ending,
-        buried: buried & ending,
+        dead_lettered: dead_lettered & ending,
         released: released & ending,
         claims: me.claims,
     };
@@ -199,7 +199,7 @@ pub(crate) fn settled(
         Answer::Settled { applied },
         Stmt::Settle {
             rescheduled,
-            buried,
+            dead_lettered,
             released,
             ..
         },
@@ -209,7 +209,7 @@ pub(crate) fn settled(
     };
     let me = &mut state.workers[worker];
     me.dirty = false;
-    for place in bits(rescheduled | buried | released) {
+    for place in bits(rescheduled | dead_lettered | released) {
         // An earlier try, whose response was lost, may have stored this delivery's outcome. The next turn finds out.
         me.doubted |= me.repeated & !applied & (1 << place) != 0;
         forget(me, place);
@@ -230,10 +230,10 @@ pub(crate) fn lost_answer(config: &Config, state: &mut State, worker: usize, stm
         Stmt::Turn(turn) => me.repeated |= turn.done,
         Stmt::Settle {
             rescheduled,
-            buried,
+            dead_lettered,
             released,
             ..
-        } => me.repeated |= rescheduled | buried | released,
+        } => me.repeated |= rescheduled | dead_lettered | released,
         Stmt::Close { .. } => leave(state, worker),
     }
 }

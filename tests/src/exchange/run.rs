@@ -75,10 +75,10 @@ pub(super) struct Run<B> {
     payments: Payments,
     ledger: RelayBus<SqliteStore>,
     published: i64,
-    /// The service and body of each undecodable message that was sent. `buried` has those that the broker
+    /// The service and body of each undecodable message that was sent. `dead_lettered` has those that the broker
     /// dead-lettered.
     junk: BTreeSet<(&'static str, String)>,
-    buried: BTreeSet<(&'static str, String)>,
+    dead_lettered: BTreeSet<(&'static str, String)>,
 }
 
 impl<B: Broker> Run<B> {
@@ -108,7 +108,7 @@ impl<B: Broker> Run<B> {
             ledger,
             published: 0,
             junk: BTreeSet::new(),
-            buried: BTreeSet::new(),
+            dead_lettered: BTreeSet::new(),
         })
     }
 
@@ -138,10 +138,10 @@ impl<B: Broker> Run<B> {
         while began.elapsed() < WAIT_TIMEOUT {
             for service in [LEDGER, PAYMENTS] {
                 let bodies = self.broker.dead_letters(service).await?;
-                self.buried
+                self.dead_lettered
                     .extend(bodies.into_iter().map(|body| (service, body)));
             }
-            if self.unfinished().await? == 0 && self.buried.is_superset(&self.junk) {
+            if self.unfinished().await? == 0 && self.dead_lettered.is_superset(&self.junk) {
                 return Ok(());
             }
             delay(Duration::from_millis(200)).await;
@@ -205,7 +205,7 @@ impl<B: Broker> Run<B> {
             "{}: {} events crossed, {repeated} repetitions were dropped, {dead} too large and {} of junk are dead letters; lost 0, handled twice 0, out of order 0",
             B::NAME,
             2 * self.published - dead,
-            self.buried.len(),
+            self.dead_lettered.len(),
         ))
     }
 
@@ -240,7 +240,7 @@ impl<B: Broker> Run<B> {
             }
             all.extend(found.iter().map(|fault| format!("{service}: {fault}")));
         }
-        let unplanned = self.buried.symmetric_difference(&self.junk);
+        let unplanned = self.dead_lettered.symmetric_difference(&self.junk);
         all.extend(unplanned.map(|one| format!("the broker's dead letters differ in {one:?}")));
         Ok(all)
     }

@@ -436,7 +436,7 @@ impl Model {
         let (error, charge) = match verdict {
             Verdict::Reschedule { error, .. } => (error, true),
             Verdict::Postpone { error, .. } => (error, false),
-            Verdict::Bury { error, charge } => (error, *charge),
+            Verdict::DeadLetter { error, charge } => (error, *charge),
             Verdict::Release | Verdict::Join { .. } => return,
         };
         let started = self
@@ -450,7 +450,7 @@ impl Model {
                 format!("charged without a run: {error}"),
             );
         }
-        if matches!(verdict, Verdict::Bury { .. }) {
+        if matches!(verdict, Verdict::DeadLetter { .. }) {
             self.check_spared(name, error);
         }
         if error.contains("RELAYBUS_ATTEMPTS_EXHAUSTED") {
@@ -561,7 +561,7 @@ impl Delivery {
                 self.attempts += 1;
                 self.status = Status::Pending;
             }
-            Verdict::Bury { charge, .. } => {
+            Verdict::DeadLetter { charge, .. } => {
                 self.attempts += u32::from(*charge);
                 self.status = Status::Dead;
                 self.ended_by = Some(process.to_owned());

@@ -249,7 +249,7 @@ impl Link {
             let verdict = match &settlement.verdict {
                 Verdict::Reschedule { due_at, .. } => format!("reschedules to {due_at}"),
                 Verdict::Postpone { due_at, .. } => format!("postpones to {due_at}"),
-                Verdict::Bury { .. } => "buries".to_owned(),
+                Verdict::DeadLetter { .. } => "dead-letters".to_owned(),
                 Verdict::Release => "releases".to_owned(),
                 Verdict::Join { .. } => "joins".to_owned(),
             };

@@ -17,7 +17,7 @@ use relaybus::store::{
 use relaybus_stores::PostgresStore;
 use relaybus_stores::postgres::PgTransaction;
 use relaybus_testing::store_suite::kit::{
-    Draft, again, at, batch, begin, buried, event, failure, handler,
+    Draft, again, at, batch, begin, dead_lettered, event, failure, handler,
 };
 use sqlx::PgConnection;
 
@@ -292,7 +292,7 @@ impl History {
         let verdict: Verdict = match self.rng.u8(0..40) {
             0 | 1 => {
                 self.dead.push(lease.event_id.clone());
-                buried()
+                dead_lettered()
             }
             2 => {
                 self.waiting.push(lease.event_id.clone());

@@ -72,14 +72,14 @@ pub fn again(due_at: Timestamp) -> Verdict {
 /// Returns a `Verdict` that tells the store to count a failed attempt and to move the delivery to the dead-letter
 /// queue.
 #[must_use]
-pub fn buried() -> Verdict {
-    Verdict::Bury {
+pub fn dead_lettered() -> Verdict {
+    Verdict::DeadLetter {
         error: failure(),
         charge: true,
     }
 }
 
-/// Returns the sample error, as JSON text, that the helpers [`again`] and [`buried`] record for a failed attempt.
+/// Returns the sample error, as JSON text, that the helpers [`again`] and [`dead_lettered`] record for a failed attempt.
 #[must_use]
 pub fn failure() -> String {
     r#"{"name":"Error","message":"it said \"no\" – für immer"}"#.to_owned()

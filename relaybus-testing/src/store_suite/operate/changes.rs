@@ -10,7 +10,7 @@ use super::desk::{
 };
 use crate::store_suite::StoreFactory;
 use crate::store_suite::kit::{
-    LEASE, Rig, after_the_lease, again, at, buried, event, handler, ids, sorted_ids,
+    LEASE, Rig, after_the_lease, again, at, dead_lettered, event, handler, ids, sorted_ids,
 };
 
 /// Checks that dead letters with the same ordering key are listed in event order, regardless of when and why they
@@ -61,7 +61,7 @@ pub async fn an_event_remembers_what_was_discarded_and_delivered<F: StoreFactory
     rig.settled(
         "h",
         [event("k1").key("k"), event("free").key("k").unordered()],
-        buried(),
+        dead_lettered(),
         at(0),
     )
     .await;
@@ -258,12 +258,12 @@ pub async fn what_a_worker_did_meanwhile_stands<F: StoreFactory>(f: &F) {
         expect_no_hit(&any(&fresh), now).await;
 
         let lease = worker.claim_event(id, later).await.lease;
-        worker.settle(&lease, buried(), later).await;
+        worker.settle(&lease, dead_lettered(), later).await;
         let dead = rig.seen("h", id).await;
         expect_no_hit(&[give_up(&dead), run_now(&dead)], later).await;
         assert_eq!(rig.change(requeue(&dead, later), later).await, 1);
         let lease = worker.claim_event(id, later).await.lease;
-        worker.settle(&lease, buried(), later).await;
+        worker.settle(&lease, dead_lettered(), later).await;
         expect_no_hit(&any(&dead), later).await;
     }
     assert_eq!(rig.statistics(at(20)).await.dead, 2);
@@ -317,14 +317,15 @@ pub async fn a_session_is_listed_until_it_is_ended<F: StoreFactory>(f: &F) {
 pub async fn a_purge_is_recorded<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     let day = |n: i64| at(n * 86_400);
-    rig.settled("h", ["d1", "d2", "d3"].map(event), buried(), day(0))
+    rig.settled("h", ["d1", "d2", "d3"].map(event), dead_lettered(), day(0))
         .await;
     rig.append((0..6).map(|n| event(&format!("e{n}"))), day(0))
         .await;
     let mut worker = rig.worker(&["h"], day(0)).await;
     worker.drain(day(0)).await;
     worker.close(day(0)).await;
-    rig.settled("h", [event("young")], buried(), day(9)).await;
+    rig.settled("h", [event("young")], dead_lettered(), day(9))
+        .await;
     let mut request = PurgeRequest::new(2);
     request.dead_before = Some(day(5));
     assert_eq!(rig.finish(Change::Purge(request), day(9)).await.count, 3);

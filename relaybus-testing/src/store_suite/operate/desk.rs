@@ -158,7 +158,7 @@ pub(super) fn kind(name: &str, message: &str) -> ErrorId {
 }
 
 pub(super) fn dies_of(message: &str) -> Verdict {
-    Verdict::Bury {
+    Verdict::DeadLetter {
         error: error(message),
         charge: true,
     }

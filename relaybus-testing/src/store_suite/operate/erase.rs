@@ -10,7 +10,9 @@ use relaybus::store::{
 
 use super::desk::{delivery, event_id, sorted};
 use crate::store_suite::StoreFactory;
-use crate::store_suite::kit::{Rig, Worker, append_in, at, batch, begin, buried, event, handler};
+use crate::store_suite::kit::{
+    Rig, Worker, append_in, at, batch, begin, dead_lettered, event, handler,
+};
 
 /// Checks which states of its deliveries keep an event's payload, and that an erased event is still deduplicated.
 pub async fn only_finished_events_are_erased<F: StoreFactory>(f: &F) {
@@ -42,7 +44,7 @@ pub async fn only_finished_events_are_erased<F: StoreFactory>(f: &F) {
     let mut worker = Worker::open_parking(rig.store(), &["dead", "parks", "runs"], at(1)).await;
     for claimed in worker.claim_all(4, at(1)).await {
         if claimed.lease.handler != *"runs" {
-            worker.settle(&claimed.lease, buried(), at(1)).await;
+            worker.settle(&claimed.lease, dead_lettered(), at(1)).await;
         }
     }
     let (retention, mut request) = (&rig.store().parts().retention, EraseRequest::new(&all));

@@ -16,7 +16,7 @@ use relaybus::store::{
 
 use super::desk::{give_up, hand_over, key, pause, requeue, run_now, sorted};
 use crate::store_suite::StoreFactory;
-use crate::store_suite::kit::{Rig, Worker, again, at, buried, event};
+use crate::store_suite::kit::{Rig, Worker, again, at, dead_lettered, event};
 
 const KEYS: [Option<&str>; 3] = [None, Some("j"), Some("k")];
 const ROUNDS: i64 = 24;
@@ -73,7 +73,7 @@ impl<F: StoreFactory> History<'_, F> {
                     continue;
                 }
                 2 => again(at(second + self.chance.i64(0..6))),
-                3 => buried(),
+                3 => dead_lettered(),
                 4 => Verdict::Release,
                 _ => {
                     let mut done: Vec<_> = rest

@@ -5,7 +5,7 @@ use relaybus::store::{AppendOutcome, Settled};
 
 use super::desk::{all_dead, hand_over, key, keyed, names, only, sorted, step};
 use crate::store_suite::StoreFactory;
-use crate::store_suite::kit::{Rig, again, at, buried, event, handler, ids, sorted_ids};
+use crate::store_suite::kit::{Rig, again, at, dead_lettered, event, handler, ids, sorted_ids};
 
 /// Checks that reassigning deliveries to another handler (a hand-over) does not change their state. The store must also
 /// replace the old handler with the new one in each event's list of handlers, so that the deliveries can later be
@@ -15,7 +15,7 @@ pub async fn deliveries_are_handed_over_as_they_are<F: StoreFactory>(f: &F) {
     rig.settled(
         "old",
         [event("dead"), event("k1").key("k")],
-        buried(),
+        dead_lettered(),
         at(0),
     )
     .await;

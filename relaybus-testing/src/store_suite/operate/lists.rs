@@ -6,14 +6,15 @@ use relaybus::store::operate::{Count, Counting, DeadGroup, DeadRange, Listing};
 
 use super::desk::{all_dead, dies_of, discard, give_up, key, keyed, kind, names, sorted};
 use crate::store_suite::StoreFactory;
-use crate::store_suite::kit::{Rig, again, at, buried, event, handler};
+use crate::store_suite::kit::{Rig, again, at, dead_lettered, event, handler};
 
 /// Checks three admin queries that list a handler's unfinished deliveries. The first lists all of them, sorted by due
 /// time. The second lists the deliveries of one ordering key, in event order. The third lists failed deliveries that
 /// block an ordering key.
 pub async fn the_unfinished_are_listed_in_their_orders<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
-    rig.settled("h", keyed(["k0"]), buried(), at(0)).await;
+    rig.settled("h", keyed(["k0"]), dead_lettered(), at(0))
+        .await;
     for (id, due) in [("k1", 70), ("j1", 50), ("m1", 60)] {
         rig.settled("h", keyed([id]), again(at(due)), at(1)).await;
     }
@@ -131,9 +132,10 @@ pub async fn dead_letters_are_grouped_by_their_kind<F: StoreFactory>(f: &F) {
 pub async fn a_page_goes_on_where_the_last_one_ended<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     let all = ["k1", "k2", "k3", "k4", "k5", "k6", "k7"];
-    rig.settled("h", keyed(all), buried(), at(0)).await;
+    rig.settled("h", keyed(all), dead_lettered(), at(0)).await;
     let plain = ["p1", "p2", "p3", "p4", "p5"];
-    rig.settled("h", plain.map(event), buried(), at(0)).await;
+    rig.settled("h", plain.map(event), dead_lettered(), at(0))
+        .await;
     rig.settled(
         "h",
         keyed(["a1", "b1", "c1", "d1", "e1"]),

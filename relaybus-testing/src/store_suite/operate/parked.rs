@@ -12,7 +12,9 @@ use super::desk::{
     all_dead, delivery, discard, give_up, hand_over, key, keyed, names, requeue, run_now,
 };
 use crate::store_suite::StoreFactory;
-use crate::store_suite::kit::{Rig, Worker, append, at, buried, event, handler, ids, sorted_ids};
+use crate::store_suite::kit::{
+    Rig, Worker, append, at, dead_lettered, event, handler, ids, sorted_ids,
+};
 
 /// Checks that a parked dead letter blocks the rest of its run and events that are published later, for every worker,
 /// and that it runs first after a requeue. Other keys, other handlers and events without a key continue.
@@ -21,7 +23,7 @@ pub async fn a_parked_key_waits_until_its_dead_letter_is_requeued<F: StoreFactor
     rig.append(keyed(["k1", "k2", "k3"]), at(0)).await;
     let mut worker = Worker::open_parking(rig.store(), &["h"], at(1)).await;
     let run = worker.claim_run(3, &["k1", "k2", "k3"], at(1)).await;
-    let mut settlement = [Settlement::new(run[0].lease.clone(), buried())];
+    let mut settlement = [Settlement::new(run[0].lease.clone(), dead_lettered())];
     settlement[0].rest = run[1..].iter().map(|one| one.lease.clone()).collect();
     assert_eq!(
         worker.settle_many(&settlement, at(2)).await,
@@ -36,7 +38,7 @@ pub async fn a_parked_key_waits_until_its_dead_letter_is_requeued<F: StoreFactor
     let other = rig.another().await;
     append(&*other, [event("unkeyed")], at(3)).await;
     let unkeyed = worker.claim_event("unkeyed", at(3)).await;
-    worker.settle(&unkeyed.lease, buried(), at(3)).await;
+    worker.settle(&unkeyed.lease, dead_lettered(), at(3)).await;
     let later = [
         event("k4").key("k").to(&["h", "i"]),
         event("m1").key("m"),
@@ -77,7 +79,7 @@ pub async fn a_dead_letter_that_may_not_park_releases_its_key<F: StoreFactory>(f
     rig.append(keyed(["k1", "k2"]), at(0)).await;
     let mut worker = Worker::open_parking(rig.store(), &["h"], at(1)).await;
     let run = worker.claim_run(2, &["k1", "k2"], at(1)).await;
-    let mut settlement = Settlement::new(run[0].lease.clone(), buried());
+    let mut settlement = Settlement::new(run[0].lease.clone(), dead_lettered());
     (settlement.rest, settlement.may_park) = (vec![run[1].lease.clone()], false);
     worker.settle_many(&[settlement], at(2)).await;
     assert_eq!(ids(&worker.drain(at(3)).await), ["k2"]);
@@ -183,7 +185,7 @@ pub async fn a_parked_dead_letter_blocks_only_later_deliveries<F: StoreFactory>(
         1
     );
     let run = worker.claim_run(10, &["k1"], at(4)).await;
-    worker.settle(&run[0].lease, buried(), at(4)).await;
+    worker.settle(&run[0].lease, dead_lettered(), at(4)).await;
     assert_eq!(rig.change(discard(&stale), at(5)).await, 0);
     let statistics = rig.statistics(at(5)).await;
     assert_eq!((statistics.pending, statistics.dead), (2, 2));
@@ -273,7 +275,7 @@ pub async fn parking_races_with_publishers_and_requeues<F: StoreFactory>(f: &F) 
                 assert_eq!(claimed.event.id.as_str(), format!("k{next}"));
                 has_failed = next % 3 == 0 && !has_failed;
                 if has_failed {
-                    worker.settle(&claimed.lease, buried(), at(1)).await;
+                    worker.settle(&claimed.lease, dead_lettered(), at(1)).await;
                     continue;
                 }
                 assert_eq!(worker.complete(&claimed, at(1)).await, Settled::Applied);
@@ -315,6 +317,6 @@ impl<'f, F: StoreFactory> Rig<'f, F> {
 /// Claims the delivery of the event `id`, which must be the next one, and dead-letters it.
 async fn park<S: EventStore>(worker: &mut Worker<S>, id: &str, now: Timestamp) {
     let claimed = worker.claim_event(id, now).await;
-    let settled = worker.settle(&claimed.lease, buried(), now).await;
+    let settled = worker.settle(&claimed.lease, dead_lettered(), now).await;
     assert_eq!(settled, Settled::Applied);
 }

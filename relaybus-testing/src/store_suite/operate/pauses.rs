@@ -5,7 +5,7 @@ use relaybus::store::{ClaimRequest, Completed, HandlerSlots, RunPart, Settled, T
 
 use super::desk::{give_up, keyed, pause, requeue, sorted, target};
 use crate::store_suite::StoreFactory;
-use crate::store_suite::kit::{Rig, at, buried, event, handler, ids, sorted_ids};
+use crate::store_suite::kit::{Rig, at, dead_lettered, event, handler, ids, sorted_ids};
 
 /// Checks that the deliveries of a paused handler are neither claimed nor modified. Deliveries that are already running
 /// can finish.
@@ -68,7 +68,8 @@ pub async fn a_paused_handler_starts_nothing<F: StoreFactory>(f: &F) {
 /// even if a different delivery moves to the front of its queue. Deliveries with other keys must still be claimed.
 pub async fn a_paused_key_holds_up_nothing_else<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
-    rig.settled("h", keyed(["k0"]), buried(), at(0)).await;
+    rig.settled("h", keyed(["k0"]), dead_lettered(), at(0))
+        .await;
     rig.append(keyed(["k1", "k2", "k3"]), at(1)).await;
     let mut worker = rig.worker(&["h", "i"], at(1)).await;
     let held = worker.claim_event("k1", at(1)).await;

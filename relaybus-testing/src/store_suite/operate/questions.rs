@@ -12,7 +12,7 @@ use super::desk::{
     target,
 };
 use crate::store_suite::StoreFactory;
-use crate::store_suite::kit::{Rig, again, at, buried, event, failure, handler, ids};
+use crate::store_suite::kit::{Rig, again, at, dead_lettered, event, failure, handler, ids};
 
 /// Checks that the admin query `queues` counts the waiting, delayed and dead-lettered deliveries per handler. The
 /// result must include every handler that has unfinished deliveries or dead letters. A running delivery does not count
@@ -26,7 +26,7 @@ pub async fn queues_count_what_waits_is_later_and_is_dead<F: StoreFactory>(f: &F
             .unwrap()
             .is_empty()
     );
-    rig.settled("buries", ["d1", "d2"].map(event), buried(), at(0))
+    rig.settled("buries", ["d1", "d2"].map(event), dead_lettered(), at(0))
         .await;
     rig.settled("h", keyed(["k1"]), again(at(500)), at(1)).await;
     rig.append([event("done").to(&["idle"])], at(1)).await;
@@ -89,7 +89,7 @@ pub async fn a_delivery_is_located_wherever_it_is<F: StoreFactory>(f: &F) {
             "held" => continue,
             "done" => worker.complete(&claimed, at(4)).await,
             "fails" => worker.settle(&claimed.lease, again(at(90)), at(4)).await,
-            _ => worker.settle(&claimed.lease, buried(), at(4)).await,
+            _ => worker.settle(&claimed.lease, dead_lettered(), at(4)).await,
         };
     }
     let sessions = rig.admin().sessions(at(5), at(5)).await.unwrap();
@@ -158,7 +158,7 @@ pub async fn the_first_failure_and_the_last_nine_are_kept<F: StoreFactory>(f: &F
         let verdict = match second {
             2 => Verdict::Release,
             3 | 12 => Verdict::Postpone { due_at, error },
-            5 | 14 => Verdict::Bury {
+            5 | 14 => Verdict::DeadLetter {
                 error,
                 charge: second == 5,
             },
@@ -193,7 +193,8 @@ pub async fn the_first_failure_and_the_last_nine_are_kept<F: StoreFactory>(f: &F
 /// handler and ordering key. A running delivery counts as first in line, even if an earlier delivery was requeued.
 pub async fn a_chain_tells_whose_turn_it_is<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
-    rig.settled("h", keyed(["k1", "z1"]), buried(), at(0)).await;
+    rig.settled("h", keyed(["k1", "z1"]), dead_lettered(), at(0))
+        .await;
     rig.append(
         keyed(["k2", "k3", "k4"]).map(|draft| draft.to(&["h", "i"])),
         at(1),

@@ -16,7 +16,8 @@ use relaybus::store::{
 use super::desk::{delivery, hand_over, keyed, pause, requeue, sorted, target};
 use crate::store_suite::StoreFactory;
 use crate::store_suite::kit::{
-    Draft, LEASE, Rig, Worker, after_the_lease, again, at, buried, event, handler, ids, sorted_ids,
+    Draft, LEASE, Rig, Worker, after_the_lease, again, at, dead_lettered, event, handler, ids,
+    sorted_ids,
 };
 
 /// Checks that a claim takes each queue's due deliveries in due order, within the limits of the reads and of the claim.
@@ -156,7 +157,9 @@ pub async fn a_delivery_stays_in_its_queue<F: StoreFactory>(f: &F) {
         "its retry is not due"
     );
     let claimed = take(&mut worker, &own, 1, at(5)).await.0;
-    worker.settle(&claimed[0].lease, buried(), at(5)).await;
+    worker
+        .settle(&claimed[0].lease, dead_lettered(), at(5))
+        .await;
     assert!(
         take(&mut worker, &own, 1, at(6)).await.0.is_empty(),
         "it is dead"

@@ -12,7 +12,7 @@ use tokio::sync::Notify;
 use super::desk::{all_dead, discard, requeue, run_now, step};
 use crate::store_suite::StoreFactory;
 use crate::store_suite::dropped::polled;
-use crate::store_suite::kit::{Rig, at, buried, event};
+use crate::store_suite::kit::{Rig, at, dead_lettered, event};
 
 /// Checks that the store applies and records each step of an admin action only once. An action such as a bulk discard
 /// runs in numbered steps, one for each batch of rows. The store must ignore a step that is repeated, that is out of
@@ -20,8 +20,13 @@ use crate::store_suite::kit::{Rig, at, buried, event};
 pub async fn a_step_is_made_and_recorded_once<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     assert_eq!(rig.admin().records(None, 5).await.unwrap(), []);
-    rig.settled("h", ["d1", "d2", "d3", "d4"].map(event), buried(), at(0))
-        .await;
+    rig.settled(
+        "h",
+        ["d1", "d2", "d3", "d4"].map(event),
+        dead_lettered(),
+        at(0),
+    )
+    .await;
     let dead = rig.list(Listing::Dead(all_dead("h"))).await;
     let first = step(Change::Discard(Vec::new()), at(1));
     // As no database would write it that parses JSON.
@@ -85,7 +90,7 @@ pub async fn steps_at_once_change_each_row_once<F: StoreFactory>(f: &F) {
     rig.settled(
         "h",
         (0..12).map(|n| event(&format!("d{n}"))),
-        buried(),
+        dead_lettered(),
         at(0),
     )
     .await;
@@ -125,7 +130,7 @@ pub async fn a_dropped_step_may_be_repeated<F: StoreFactory>(f: &F) {
     rig.settled(
         "h",
         (0..12).map(|n| event(&format!("d{n}"))),
-        buried(),
+        dead_lettered(),
         at(0),
     )
     .await;

@@ -6,13 +6,14 @@ use relaybus::store::operate::{Change, Count, Counting, Delivery, Record, Step};
 
 use super::desk::{give_up, run_now, step};
 use crate::store_suite::StoreFactory;
-use crate::store_suite::kit::{Rig, again, at, buried, event, handler, ids};
+use crate::store_suite::kit::{Rig, again, at, dead_lettered, event, handler, ids};
 
 /// Checks that `count_retries` counts only the handler's pending deliveries that have failed and are due after the
 /// given time.
 pub async fn only_later_retries_are_counted<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
-    rig.settled("h", [event("dead")], buried(), at(0)).await;
+    rig.settled("h", [event("dead")], dead_lettered(), at(0))
+        .await;
     rig.settled("i", [event("other")], again(at(900)), at(0))
         .await;
     for (id, due) in [("soon", 10), ("late", 900)] {

@@ -29,8 +29,8 @@ faults! {
     NeverTakesOver TakesOverUncharged TakesOverTheLiving IgnoresRenewals ShortensLeases RefusesExpiredSessions
     RevivesLostSessions MeasuresLeasesByTheWallClock WaitsForTheClock ChargesAtClose HandsNothingBack ForgetsAttempts
     RunsPoisonAtOnce WakesTwice ReleasesParkedKeys AlwaysParks HidesParkedKeys TakesRemovedForDone
-    IgnoresTokens SaysApplied ForgetsCompletions RetriesAtOnce ForgetsFailures ChargesReleases DeletesTheBuried
-    AlwaysChargesBurials ChargesPostponements
+    IgnoresTokens SaysApplied ForgetsCompletions RetriesAtOnce ForgetsFailures ChargesReleases DeletesDeadLetters
+    AlwaysChargesDeadLetters ChargesPostponements
     ForgetsTheHandled RequeuesAnything SkipsBetweenPages ListsBackwards HidesUnknownHandlers CountsTheHeldAsPending PurgesWithoutEnd
     PurgesTheYoung PurgesTheDeadUnasked KeepsTheDead HasNoHistory
     CountsTheDelayedAsWaiting RequeuesByTimeOfDeath RequeuesAtOnce TakesAllForFailing

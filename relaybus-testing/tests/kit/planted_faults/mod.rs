@@ -205,9 +205,9 @@ planted_faults! {
     catches_a_store_that_counts_a_postponement_as_an_attempt:
         ChargesPostponements => settle::a_postponed_delivery_costs_no_attempt;
     catches_a_store_that_deletes_instead_of_dead_lettering:
-        DeletesTheBuried => settle::a_buried_delivery_is_dead;
+        DeletesDeadLetters => settle::a_dead_lettered_delivery_is_dead;
     catches_a_store_that_always_counts_an_attempt_when_dead_lettering:
-        AlwaysChargesBurials => settle::burying_may_charge_nothing;
+        AlwaysChargesDeadLetters => settle::dead_lettering_may_charge_nothing;
 
     catches_a_store_that_omits_handled_events_from_lists:
         ForgetsTheHandled => admin::events_are_listed_whoever_handles_them;

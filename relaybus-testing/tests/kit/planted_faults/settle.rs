@@ -40,7 +40,9 @@ impl Mutant {
         now: Timestamp,
     ) -> Result<Settled> {
         self.spoil_rate_limit(&mut settlement, now);
-        if self.is(Fault::DeletesTheBuried) && matches!(settlement.verdict, Verdict::Bury { .. }) {
+        if self.is(Fault::DeletesDeadLetters)
+            && matches!(settlement.verdict, Verdict::DeadLetter { .. })
+        {
             let completed = [Completed::new(settlement.lease, RunPart::Last)];
             let turn = session
                 .inner
@@ -74,10 +76,12 @@ impl Mutant {
             (Fault::ChargesPostponements, Verdict::Postpone { due_at, error }) => {
                 Verdict::Reschedule { due_at, error }
             }
-            (Fault::AlwaysChargesBurials, Verdict::Bury { error, .. }) => Verdict::Bury {
-                error,
-                charge: true,
-            },
+            (Fault::AlwaysChargesDeadLetters, Verdict::DeadLetter { error, .. }) => {
+                Verdict::DeadLetter {
+                    error,
+                    charge: true,
+                }
+            }
             (_, verdict) => verdict,
         };
         spoiled.may_park |= self.is(Fault::AlwaysParks);

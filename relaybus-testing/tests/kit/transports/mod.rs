@@ -147,7 +147,7 @@ planted_faults! {
     catches_a_transport_that_acknowledges_too_early:
         AcknowledgesTooEarly => receiving::a_batch_that_cannot_be_stored_comes_again;
     catches_a_transport_that_dead_letters_on_a_store_failure:
-        BuriesWhatFailed => receiving::a_batch_that_cannot_be_stored_comes_again;
+        DeadLettersWhatFailed => receiving::a_batch_that_cannot_be_stored_comes_again;
     catches_a_transport_that_skips_a_waiting_batch:
         AcknowledgesTooEarly => receiving::nothing_overtakes_a_batch_that_waits;
     catches_a_transport_that_loses_unstored_messages:

@@ -34,7 +34,7 @@ pub(crate) enum Fault {
     GivesUpWithoutABroker,
     ReversesBatches,
     AcknowledgesTooEarly,
-    BuriesWhatFailed,
+    DeadLettersWhatFailed,
     StopsAtARefusal,
     DropsTheDead,
     HidesInvalidMessages,
@@ -271,7 +271,7 @@ impl Receive for SpoiledInbox {
                 (Fault::AcknowledgesTooEarly, Err(_)) => {
                     Ok((0..count).map(|_| Ok(ReceiveOutcome::Accepted)).collect())
                 }
-                (Fault::BuriesWhatFailed, Err(_)) => {
+                (Fault::DeadLettersWhatFailed, Err(_)) => {
                     Ok((0..count).map(|_| Err(permanent())).collect())
                 }
                 (Fault::StopsAtARefusal, Ok(answers)) if answers.iter().any(Result::is_err) => {

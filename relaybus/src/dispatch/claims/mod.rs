@@ -319,7 +319,7 @@ impl Claims {
                     self.claim_when_due(handler, due_at);
                 }
             }
-            Verdict::Bury { .. } => self.planner.wake(Some(handler)),
+            Verdict::DeadLetter { .. } => self.planner.wake(Some(handler)),
         }
     }
 

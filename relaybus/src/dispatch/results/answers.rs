@@ -75,7 +75,7 @@ impl Results {
         claims.settled(&failure);
         match failure.settlement.verdict {
             Verdict::Join { .. } => return self.end_run(failure.run, runs, claims),
-            Verdict::Bury { .. } => self.cx.shared.dead_letters.notify_one(),
+            Verdict::DeadLetter { .. } => self.cx.shared.dead_letters.notify_one(),
             _ => {}
         }
         match answer {

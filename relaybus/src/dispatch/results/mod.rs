@@ -179,7 +179,7 @@ fn note_health(engine: &Engine, spec: &HandlerSpec, claimed: &Claimed, decision:
             let counts: bool = match judgement.verdict {
                 Verdict::Reschedule { .. } => true,
                 // An earlier dead letter had an error that is not retryable, which is the event's fault.
-                Verdict::Bury { charge, .. } => charge && Some(number) == limit,
+                Verdict::DeadLetter { charge, .. } => charge && Some(number) == limit,
                 _ => false,
             };
             let event = &claimed.event;

@@ -267,7 +267,7 @@ fn the_store_sends_wake_ups_only_for_due_deliveries() {
     worker.settle(&claimed[0], Verdict::Release, &[], 0);
     assert_eq!(wakes(), 1);
     worker.settle(&claimed[0], Verdict::Release, &[], 0);
-    worker.settle(&claimed[1], buried(), &[], 0);
+    worker.settle(&claimed[1], dead_lettered(), &[], 0);
     assert_eq!(wakes(), 0);
     let dead = [claimed[1].lease.delivery_id()];
     done(store.parts().requeue(&dead, at(0))).unwrap();

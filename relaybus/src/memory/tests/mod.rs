@@ -144,8 +144,8 @@ fn failed(due_at: i64) -> Verdict {
     }
 }
 
-fn buried() -> Verdict {
-    Verdict::Bury {
+fn dead_lettered() -> Verdict {
+    Verdict::DeadLetter {
         error: "{}".to_owned(),
         charge: true,
     }

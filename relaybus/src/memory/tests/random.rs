@@ -234,7 +234,7 @@ impl World {
         let (worker, run) = self.claimed.swap_remove(index);
         let verdict = match self.rng.u8(0..4) {
             0 => Verdict::Release,
-            1 => Verdict::Bury {
+            1 => Verdict::DeadLetter {
                 error: "{}".to_owned(),
                 charge: self.rng.bool(),
             },

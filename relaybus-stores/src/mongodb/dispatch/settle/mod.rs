@@ -259,7 +259,7 @@ impl Sessions {
         {
             let due_at = match verdict {
                 Verdict::Reschedule { due_at, .. } | Verdict::Postpone { due_at, .. } => *due_at,
-                Verdict::Bury { .. } => now,
+                Verdict::DeadLetter { .. } => now,
                 Verdict::Release | Verdict::Join { .. } => lease.due_at,
             };
             for lease in std::iter::once(lease).chain(rest) {
@@ -281,7 +281,7 @@ fn verdict_update(
     let due = due_field(lease.key.as_ref());
     let is_charged = matches!(
         verdict,
-        Verdict::Reschedule { .. } | Verdict::Bury { charge: true, .. }
+        Verdict::Reschedule { .. } | Verdict::DeadLetter { charge: true, .. }
     );
     let counts = doc! { "c": 1_i64, "a": i64::from(is_charged) };
     let (mut change, error) = match verdict {
@@ -289,11 +289,13 @@ fn verdict_update(
             doc! { "$set": { due: due_at.as_micros(), "y": true, "err": error } },
             error,
         ),
-        Verdict::Bury { error, .. } if parks => (
+        Verdict::DeadLetter { error, .. } if parks => (
             park_update(&lease.handler, lease.due_at.as_micros(), error, now),
             error,
         ),
-        Verdict::Bury { error, .. } => (dead_letter_update(&lease.handler, due, error, now), error),
+        Verdict::DeadLetter { error, .. } => {
+            (dead_letter_update(&lease.handler, due, error, now), error)
+        }
         Verdict::Release => return doc! { "$inc": counts, "$unset": { "y": 1 } },
         Verdict::Join { key } => {
             let bucket = i32::from(bucket_of(lane_of(key.as_str())));

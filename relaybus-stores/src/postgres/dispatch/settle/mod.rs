@@ -83,7 +83,7 @@ impl SettledRow {
         let (charge, dead, due, error) = match verdict {
             Verdict::Reschedule { due_at, error } => (1, false, Some(*due_at), Some(error)),
             Verdict::Postpone { due_at, error } => (0, false, Some(*due_at), Some(error)),
-            Verdict::Bury { error, charge } => (i32::from(*charge), true, None, Some(error)),
+            Verdict::DeadLetter { error, charge } => (i32::from(*charge), true, None, Some(error)),
             Verdict::Release => (0, false, None, None),
             // The lane's owner may have scanned past the old due time.
             Verdict::Join { key } => {

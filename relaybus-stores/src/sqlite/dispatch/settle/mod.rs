@@ -111,7 +111,7 @@ impl Sessions {
         Ok(settled)
     }
 
-    /// Builds the SQL script that ends a claim. The template `bury` dead-letters the delivery, and `reschedule` makes it
+    /// Builds the SQL script that ends a claim. The template `dead_letter` dead-letters the delivery, and `reschedule` makes it
     /// pending again, at `free_at` or else immediately. If the delivery has a key, the script also makes the key's
     /// earliest pending delivery its head.
     fn settle_call(
@@ -127,7 +127,7 @@ impl Sessions {
             }
             Verdict::Postpone { due_at, error } => ("reschedule", Some(due_at), false, Some(error)),
             Verdict::Release | Verdict::Join { .. } => ("reschedule", None, false, None),
-            Verdict::Bury { error, charge } => ("bury", None, *charge, Some(error)),
+            Verdict::DeadLetter { error, charge } => ("dead_letter", None, *charge, Some(error)),
         };
         let mut binds = Binds::default()
             .with("handler", row.handler)
@@ -135,12 +135,12 @@ impl Sessions {
             .with("seq", row.seq)
             .with("session", row.session)
             .with("claims", row.claims);
-        if !matches!(verdict, Verdict::Bury { .. }) {
+        if !matches!(verdict, Verdict::DeadLetter { .. }) {
             binds.push("free_at", free_at.map(|at| at.as_micros()));
         }
         binds.push("charge", i64::from(charge));
         binds.push("error", error.map(String::as_str));
-        if let Verdict::Bury { error, .. } = verdict {
+        if let Verdict::DeadLetter { error, .. } = verdict {
             let handler = HandlerId::stored(row.handler.to_owned());
             binds.push("error_id", ErrorId::of(&handler, error).0);
         }
@@ -184,7 +184,7 @@ impl Sessions {
             };
             let position = CallPosition::of(index, unreadable.len());
             let (error, charge) = (error.to_json(), false);
-            self.settle_call(&row, &Verdict::Bury { error, charge }, now, position)
+            self.settle_call(&row, &Verdict::DeadLetter { error, charge }, now, position)
         });
         self.db
             .connections
