@@ -92,7 +92,7 @@ impl Desk {
         let lease = worker.claim(1, at(0)).await.remove(0).lease;
         let verdict = Verdict::DeadLetter {
             error: ERROR.to_owned(),
-            charge: true,
+            counted: true,
         };
         worker.settle(Settlement::new(lease, verdict), at(0)).await;
         worker.close(at(0)).await;

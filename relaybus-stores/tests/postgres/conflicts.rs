@@ -115,7 +115,7 @@ async fn a_conflict_does_not_count_as_an_attempt() {
         loop {
             let (dead, left): (i64, i64) =
                 sqlx::query_as(left).fetch_one(store.pool()).await.unwrap();
-            assert_eq!(dead, 0, "{level}: conflicts were charged");
+            assert_eq!(dead, 0, "{level}: conflicts were counted");
             if left == 0 {
                 break;
             }

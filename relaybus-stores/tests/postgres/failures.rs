@@ -164,7 +164,7 @@ async fn a_restart_under_running_handlers_costs_no_attempt() {
         assert_eq!(
             here.attempt.load(Ordering::SeqCst),
             1,
-            "nothing was charged"
+            "nothing was counted"
         );
     }
 }

@@ -113,7 +113,7 @@ async fn takes_over_a_dead_process() -> bool {
         assert_eq!(
             (again.attempts, again.lease.token.claims),
             (1, 1),
-            "what may have started is charged"
+            "what may have started is counted"
         );
     }
     was_fast_enough

@@ -45,7 +45,7 @@ async fn work(worker: &mut Worker, seen: &mut BTreeMap<String, Vec<String>>) {
                     seen.entry(key)
                         .or_default()
                         .push(claimed.event.id.to_string());
-                    assert_eq!(claimed.attempts, 0, "nothing was charged");
+                    assert_eq!(claimed.attempts, 0, "nothing was counted");
                 }
                 idle = if turn.runs.is_empty() { idle + 1 } else { 0 };
                 done = completions(&turn.runs);
@@ -308,8 +308,8 @@ async fn a_claim_during_a_takeover_is_fenced_and_counts_as_an_attempt() {
             "step {step}: taken over in the end"
         );
         assert_eq!(left[0].attempts, 1, "step {step}");
-        let charged = u32::from(!got.is_empty());
-        assert_eq!(left[1].attempts, charged, "step {step}: {got:?}");
+        let counted = u32::from(!got.is_empty());
+        assert_eq!(left[1].attempts, counted, "step {step}: {got:?}");
         for claimed in &got {
             let done = [Completed::new(claimed.lease.clone(), RunPart::Last)];
             let answer = stalled.turn(&done, 0, 1, after_the_lease()).await;
@@ -379,7 +379,7 @@ async fn answer_to(
     if kind == "settles" {
         let verdict = Verdict::DeadLetter {
             error: "{}".to_owned(),
-            charge: true,
+            counted: true,
         };
         worker
             .session

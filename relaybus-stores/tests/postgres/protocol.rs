@@ -210,7 +210,7 @@ async fn a_requeued_delivery_is_claimed_while_its_key_stays_busy() {
     let head = worker.claim(1, at(1)).await;
     let dead_letter = Verdict::DeadLetter {
         error: "{}".to_owned(),
-        charge: true,
+        counted: true,
     };
     assert_eq!(
         worker

@@ -142,7 +142,7 @@ async fn read_only_connections_are_replaced_once_the_database_is_writable() {
         assert_eq!(
             seen.attempt.load(Ordering::SeqCst),
             1,
-            "own pool: {is_own}, an attempt was charged"
+            "own pool: {is_own}, an attempt was counted"
         );
         bus.stop().await.unwrap();
     }
@@ -179,7 +179,7 @@ async fn settled(server: &Server, effects: i64) {
             .unwrap();
         assert_eq!(
             dead, 0,
-            "an attempt that the server made impossible was charged"
+            "an attempt that the server made impossible was counted"
         );
         if left == 0 && there >= effects {
             return;

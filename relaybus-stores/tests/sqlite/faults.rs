@@ -185,11 +185,11 @@ async fn claims_of_a_cancelled_dispatch_cycle_are_released_by_the_next_cycle() {
     assert_eq!(statistics.pending, 0);
     assert!(handed_out > 0);
     let mut reader = fixture.store.reader().await.unwrap();
-    let charged: i64 = sqlx::query_scalar("SELECT coalesce(sum(attempts), 0) FROM relaybus_ready")
+    let counted: i64 = sqlx::query_scalar("SELECT coalesce(sum(attempts), 0) FROM relaybus_ready")
         .fetch_one(&mut *reader)
         .await
         .unwrap();
-    assert_eq!(charged, 0, "a lost answer costs no attempt");
+    assert_eq!(counted, 0, "a lost answer costs no attempt");
 }
 
 #[tokio::test]
@@ -396,9 +396,9 @@ async fn recording_a_failure_again_after_a_cancelled_call_counts_one_attempt() {
         );
     }
     let mut reader = fixture.store.reader().await.unwrap();
-    let charged: Vec<i64> = sqlx::query_scalar("SELECT attempts FROM relaybus_ready")
+    let counted: Vec<i64> = sqlx::query_scalar("SELECT attempts FROM relaybus_ready")
         .fetch_all(&mut *reader)
         .await
         .unwrap();
-    assert_eq!(charged, vec![1; 40], "each failure is charged once");
+    assert_eq!(counted, vec![1; 40], "each failure is counted once");
 }

@@ -413,7 +413,7 @@ async fn a_liveness_lock_file_allows_takeover_of_a_dead_worker_before_the_lease_
         assert!(!sign.exists());
         assert!(
             turn.runs.iter().all(|run| run.deliveries[0].attempts == 1),
-            "what may have started is charged"
+            "what may have started is counted"
         );
         let later = worker.sweep(10, at(LATER)).await.unwrap();
         assert_eq!(

@@ -259,7 +259,7 @@ pub async fn a_batch_commits_with_all_of_its_leases_or_not_at_all<F: StoreFactor
 /// Checks how attempts are counted when a worker claims several deliveries of one ordering key, completes the first in
 /// a transaction, and then crashes. The crash must count as an attempt only for the second delivery, because the later
 /// ones cannot have started.
-pub async fn a_takeover_after_complete_in_charges_the_next_element<F: StoreFactory>(f: &F) {
+pub async fn a_takeover_after_complete_in_counts_the_next_element<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     rig.append((1..=3).map(|n| event(&format!("e{n}")).key("k")), at(0))
         .await;

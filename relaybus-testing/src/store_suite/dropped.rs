@@ -237,7 +237,7 @@ pub async fn a_dropped_claim_loses_nothing<F: StoreFactory>(f: &F) {
         );
         assert!(
             done.iter().all(|claimed| claimed.attempts == 0),
-            "nothing was started, nothing is charged"
+            "nothing was started, nothing is counted"
         );
     }
     rig.close().await;

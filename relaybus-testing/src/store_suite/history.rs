@@ -39,7 +39,7 @@ pub async fn completed_deliveries_are_listed_with_a_history<F: StoreFactory>(f: 
         assert_eq!(
             (record.attempts, &record.token),
             (0, &None),
-            "a first success charges nothing"
+            "a first success counts nothing"
         );
         assert_eq!(record.key.as_ref().map(|key| key.as_str()), Some("k"));
         assert_eq!(record.event_type, "suite.happened");

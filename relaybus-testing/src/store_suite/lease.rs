@@ -203,7 +203,7 @@ pub async fn an_expired_session_that_nobody_took_goes_on<F: StoreFactory>(f: &F)
     let follower = worker.claim_event("e3", now).await;
     assert_eq!(
         follower.attempts, 0,
-        "nothing crashed, so nothing is charged"
+        "nothing crashed, so nothing is counted"
     );
     let mut other = rig.worker(&["h"], now).await;
     other.expect_nothing(now).await;
@@ -218,7 +218,7 @@ pub async fn an_expired_session_that_nobody_took_goes_on<F: StoreFactory>(f: &F)
 
 /// Checks that each crash caused by a poison message (an event that crashes its worker) counts as an attempt, so the
 /// delivery eventually reaches its attempt limit.
-pub async fn a_poison_delivery_is_charged_every_time<F: StoreFactory>(f: &F) {
+pub async fn every_crash_of_a_poison_delivery_counts<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     rig.append([event("e1").key("k"), event("e2").key("k")], at(0))
         .await;
@@ -234,7 +234,7 @@ pub async fn a_poison_delivery_is_charged_every_time<F: StoreFactory>(f: &F) {
     let poison = careful.claim_event("e1", now).await;
     let verdict = Verdict::DeadLetter {
         error: super::kit::failure(),
-        charge: false,
+        counted: false,
     };
     assert_eq!(
         careful.settle(&poison.lease, verdict, now).await,
@@ -280,7 +280,7 @@ pub async fn a_second_crash_makes_a_delivery_wait<F: StoreFactory>(f: &F) {
         );
         assert!(
             claimed.iter().all(|claimed| claimed.attempts == crashes),
-            "each crash is charged once"
+            "each crash is counted once"
         );
         victim.crash();
         now = now.after(LEASE * 20);
@@ -305,7 +305,7 @@ pub async fn a_second_crash_makes_a_delivery_wait<F: StoreFactory>(f: &F) {
 
 /// Checks that a worker's crash counts as an attempt for the deliveries that it may have been running, but not for
 /// those that it had already completed, rescheduled or released.
-pub async fn a_takeover_charges_only_what_was_held<F: StoreFactory>(f: &F) {
+pub async fn a_takeover_counts_only_what_was_held<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     let names = ["done", "failed", "released", "held", "untouched"];
     rig.append(names.map(event), at(0)).await;
@@ -384,7 +384,7 @@ pub async fn a_takeover_frees_deliveries_of_unknown_handlers<F: StoreFactory>(f:
 
 /// Checks a race in which several workers try to take over a crashed worker's deliveries. Each delivery must be claimed
 /// by only one of them, and the crash must count as only one attempt.
-pub async fn racing_heirs_charge_once<F: StoreFactory>(f: &F) {
+pub async fn racing_heirs_count_once<F: StoreFactory>(f: &F) {
     let mut rig = Rig::open(f).await;
     rig.append((0..12).map(|n| event(&format!("e{n:02}"))), at(0))
         .await;
@@ -434,7 +434,7 @@ pub async fn racing_heirs_charge_once<F: StoreFactory>(f: &F) {
 
 /// Checks that closing a worker's session (its registration with the store) immediately returns all of the worker's
 /// deliveries to the queue, without counting an attempt.
-pub async fn closing_a_session_hands_back_uncharged<F: StoreFactory>(f: &F) {
+pub async fn closing_a_session_counts_no_attempt<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     rig.append(
         [
@@ -468,7 +468,7 @@ pub async fn closing_a_session_hands_back_uncharged<F: StoreFactory>(f: &F) {
     assert_eq!(sorted_ids(&done), ["e1", "e2", "e3", "e4"]);
     assert!(
         done.iter().all(|claimed| claimed.attempts == 0),
-        "nothing is charged"
+        "nothing is counted"
     );
     let order: Vec<_> = ids(&done).into_iter().filter(|id| *id != "e1").collect();
     assert_eq!(order, ["e2", "e3", "e4"]);

@@ -279,7 +279,7 @@ pub async fn a_dead_lettered_element_lets_the_rest_go_on<F: StoreFactory>(f: &F)
 
 /// Checks that a worker can claim a batch of deliveries with the same ordering key and then return all of them to the
 /// queue. The store must not count an attempt for any of them.
-pub async fn a_released_run_goes_back_uncharged<F: StoreFactory>(f: &F) {
+pub async fn a_released_run_counts_no_attempt<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     rig.append(of_key(&["e1", "e2", "e3"]), at(0)).await;
     let mut worker = rig.worker(&["h"], at(1)).await;
@@ -327,7 +327,7 @@ pub async fn a_late_settlement_of_a_run_changes_nothing<F: StoreFactory>(f: &F) 
 
 /// Checks how attempts are counted when a worker crashes partway through a batch of deliveries with the same ordering
 /// key. The crash counts as an attempt only for the delivery that may have been running, and not for the later ones.
-pub async fn a_takeover_charges_only_the_head_of_a_run<F: StoreFactory>(f: &F) {
+pub async fn a_takeover_counts_only_the_head_of_a_run<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     rig.append(of_key(&["e1", "e2", "e3", "e4"]), at(0)).await;
     rig.append([event("u1"), event("other").key("l")], at(0))

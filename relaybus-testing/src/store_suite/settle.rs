@@ -122,14 +122,14 @@ pub async fn a_dead_lettered_delivery_is_dead<F: StoreFactory>(f: &F) {
 }
 
 /// Checks that a delivery that did not run can be dead-lettered without counting an attempt.
-pub async fn dead_lettering_may_charge_nothing<F: StoreFactory>(f: &F) {
+pub async fn dead_lettering_may_count_no_attempt<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     rig.append([event("e1")], at(0)).await;
     let mut worker = rig.worker(&["h"], at(1)).await;
     let claimed = worker.claim_event("e1", at(1)).await;
     let verdict = Verdict::DeadLetter {
         error: failure(),
-        charge: false,
+        counted: false,
     };
     assert_eq!(
         worker.settle(&claimed.lease, verdict, at(2)).await,

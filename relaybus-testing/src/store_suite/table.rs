@@ -41,7 +41,7 @@ macro_rules! store_cases {
                 complete_in_applies_once
                 a_run_is_completed_by_transactions
                 a_batch_commits_with_all_of_its_leases_or_not_at_all
-                a_takeover_after_complete_in_charges_the_next_element
+                a_takeover_after_complete_in_counts_the_next_element
                 a_takeover_and_a_commit_exclude_each_other
                 inspect_tells_what_became_of_a_lease
             }
@@ -113,7 +113,7 @@ macro_rules! store_cases {
                 a_reschedule_into_the_past_is_due_at_once
                 a_postponed_delivery_costs_no_attempt
                 a_dead_lettered_delivery_is_dead
-                dead_lettering_may_charge_nothing
+                dead_lettering_may_count_no_attempt
                 a_released_delivery_goes_back_as_it_was
                 a_release_keeps_earlier_attempts
                 a_completed_delivery_is_gone
@@ -131,12 +131,12 @@ macro_rules! store_cases {
                 a_worker_that_lost_its_session_changes_nothing
                 a_lost_session_is_replaced_by_a_new_one
                 an_expired_session_that_nobody_took_goes_on
-                a_poison_delivery_is_charged_every_time
+                every_crash_of_a_poison_delivery_counts
                 a_second_crash_makes_a_delivery_wait
-                a_takeover_charges_only_what_was_held
+                a_takeover_counts_only_what_was_held
                 a_takeover_frees_deliveries_of_unknown_handlers
-                racing_heirs_charge_once
-                closing_a_session_hands_back_uncharged
+                racing_heirs_count_once
+                closing_a_session_counts_no_attempt
                 leases_of_a_closed_session_are_fenced
                 an_idle_session_closes
                 a_draining_worker_leaves_new_deliveries_to_others
@@ -176,9 +176,9 @@ macro_rules! store_cases {
                 a_failed_element_gives_back_the_rest
                 tokens_of_the_rest_end
                 a_dead_lettered_element_lets_the_rest_go_on
-                a_released_run_goes_back_uncharged
+                a_released_run_counts_no_attempt
                 a_late_settlement_of_a_run_changes_nothing
-                a_takeover_charges_only_the_head_of_a_run
+                a_takeover_counts_only_the_head_of_a_run
                 a_redelivered_head_runs_alone
                 a_run_may_end_early
                 a_run_ends_before_a_redelivery

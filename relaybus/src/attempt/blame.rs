@@ -1,6 +1,6 @@
 //! Decides whose attempts have ended after several deliveries ran together.
 //!
-//! **A delivery is charged only for a failure of its own**, which means that no other event came before it in the
+//! **Only a failure of its own counts toward a delivery's attempt limit**, which means that no other event came before it in the
 //! transaction or was part of the call. After any other failure the slot tries again with fewer deliveries.
 //!
 //! | What happened | What the slot does next |
@@ -12,7 +12,7 @@
 //! | A call for several events was postponed again | Runs the first half, because one event may be the cause: see [`is_split_due`] |
 //! | A shared transaction ended early, could not be protected, or kept a savepoint | Runs one event per transaction for a while: see `Batching` |
 //! | A transaction ended early, and may have committed the writes of several events | Dead-letters all of them, because smaller calls would repeat the writes |
-//! | A route's request failed | Charges the first event that the broker has not confirmed |
+//! | A route's request failed | Counts an attempt for the first event that the broker has not confirmed |
 
 use super::outcome::Ending;
 use super::transactional::is_conflict;

@@ -19,7 +19,7 @@
 //! # Edge cases
 //!
 //! - *The process dies while it waits*: no session holds the suspect, so no attempt is counted for it.
-//! - *The process dies before the release*: the session held more than the suspect, so [`AfterCrash::charge`] spares it.
+//! - *The process dies before the release*: the session held more than the suspect, so [`AfterCrash::added_attempts`] spares it.
 //! - *A handler runs for a long time*: neither the wait nor the isolated attempt pauses claiming for longer than one
 //!   lease duration. After that, the suspect and other deliveries run side by side.
 //! - *There are many suspects, or slow ones*: after a long pause in claiming, the whole process claims normally for an
@@ -30,7 +30,7 @@
 //! - *Another worker claims the suspect meanwhile*: that worker isolates it instead.
 //! - *The process has several dispatchers*: see `process_dispatchers`.
 //!
-//! [`AfterCrash::charge`]: crate::store::AfterCrash::charge
+//! [`AfterCrash::added_attempts`]: crate::store::AfterCrash::added_attempts
 
 use std::collections::VecDeque;
 use std::time::Duration;

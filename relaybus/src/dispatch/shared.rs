@@ -6,7 +6,7 @@ use super::manual_runs::ManualRuns;
 use super::overdue::Overdue;
 use super::process_dispatchers::ProcessDispatchers;
 use super::rate_limits::KnownLimits;
-use crate::attempt::Uncharged;
+use crate::attempt::Uncounted;
 
 #[derive(Debug, Default)]
 pub(crate) struct Shared {
@@ -17,7 +17,7 @@ pub(crate) struct Shared {
     /// Locked by the one dispatcher of the bus that is standing for election.
     pub(super) election: tokio::sync::Mutex<SessionList>,
     /// Deliveries whose latest attempts failed because of the database.
-    pub(super) uncharged: Uncharged,
+    pub(super) uncounted: Uncounted,
     /// The rate limits of a bus whose store does not keep them.
     pub(super) rate_limits: KnownLimits,
     /// Handlers that have been running for longer than the lease duration.

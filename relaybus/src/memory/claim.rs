@@ -168,7 +168,7 @@ impl State {
     /// Claims a head and the due deliveries behind it.
     ///
     /// A delivery that was claimed before may be the one that its worker died of, so it runs alone:
-    /// then the next death is charged to it and to nobody else.
+    /// then the next death counts an attempt for it and for no other delivery.
     fn claim_run(
         &mut self,
         session: i64,

@@ -11,9 +11,9 @@
 //! of a delivery rises with every claim that ended without completing it, so no token is ever
 //! given out twice.
 //!
-//! **Charging.** A session that ended without a word costs an attempt for what it may have started:
+//! **Counting attempts.** A session that ended without a word costs an attempt for what it may have started:
 //! each unkeyed delivery it held, and the first of each run. The followers of a run go back
-//! uncharged, but their tokens end too. What was charged may have to wait before it is due again.
+//! without an attempt, but their tokens end too. A delivery with a counted attempt may have to wait before it is due again.
 
 use super::state::{Place, SessionRow, State, Status};
 use crate::clock::Timestamp;
@@ -104,10 +104,10 @@ impl State {
         victims.len()
     }
 
-    /// Ends a session, and charges what it may have started.
+    /// Ends a session, and counts an attempt for what it may have started.
     pub(super) fn take_over(&mut self, victim: i64, after_crash: &AfterCrash, now: Timestamp) {
         let held = self.held_by(victim);
-        let charges: Vec<u32> = held
+        let counts: Vec<u32> = held
             .iter()
             .map(|&place| {
                 let handler = &self.queues[place.queue].handler;
@@ -116,13 +116,13 @@ impl State {
                     .filter(|_| self.may_have_started(place));
                 started.map_or(0, |(_, one)| {
                     let error = one.last_error.as_deref();
-                    after_crash.charge(handler, one.attempts, one.claims, error, held.len())
+                    after_crash.added_attempts(handler, one.attempts, one.claims, error, held.len())
                 })
             })
             .collect();
-        for (place, charge) in held.into_iter().zip(charges) {
-            if charge > 0 {
-                self.charge(place, charge, after_crash, now)
+        for (place, added) in held.into_iter().zip(counts) {
+            if added > 0 {
+                self.add_attempts(place, added, after_crash, now)
             } else {
                 self.give_back(place)
             }
@@ -130,7 +130,7 @@ impl State {
         self.sessions.remove(&victim);
     }
 
-    /// Ends a session without charging anything. Returns how many deliveries it handed back.
+    /// Ends a session without counting an attempt. Returns how many deliveries it handed back.
     pub(super) fn close_session(&mut self, session: i64) -> usize {
         let held = self.held_by(session);
         for &place in &held {
@@ -174,14 +174,14 @@ impl State {
     }
 
     /// Ends a claim with which a worker may have died.
-    fn charge(&mut self, place: Place, charge: u32, after_crash: &AfterCrash, now: Timestamp) {
+    fn add_attempts(&mut self, place: Place, added: u32, after_crash: &AfterCrash, now: Timestamp) {
         let handler = self.queues[place.queue].handler.clone();
         let at_once = self.now.unwrap_or(Timestamp::MAX);
         self.set_status(place, Some(Status::Pending), |delivery| {
             delivery.claims += 1;
             let waits_until =
                 after_crash.due_at(&handler, delivery.attempts.saturating_add(1), now);
-            delivery.attempts = delivery.attempts.saturating_add(charge);
+            delivery.attempts = delivery.attempts.saturating_add(added);
             delivery.rejoins = false;
             delivery.due_at = waits_until.unwrap_or(delivery.due_at.min(at_once));
         });

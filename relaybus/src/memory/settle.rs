@@ -89,11 +89,11 @@ impl State {
     }
 
     fn end_claim(&mut self, place: Place, verdict: &Verdict, is_parked: bool, now: Timestamp) {
-        let (error, charge, due_at) = match verdict {
+        let (error, added_attempts, due_at) = match verdict {
             Verdict::Release | Verdict::Join { .. } => return self.give_back(place),
             Verdict::Reschedule { due_at, error } => (error, 1, Some(*due_at)),
             Verdict::Postpone { due_at, error } => (error, 0, Some(*due_at)),
-            Verdict::DeadLetter { error, charge } => (error, u32::from(*charge), None),
+            Verdict::DeadLetter { error, counted } => (error, u32::from(*counted), None),
         };
         let handler = &self.queues[place.queue].handler;
         let (status, error_id) = match due_at {
@@ -106,7 +106,7 @@ impl State {
         self.set_status(place, Some(status), |delivery| {
             delivery.claims += 1;
             delivery.rejoins = false;
-            delivery.attempts = delivery.attempts.saturating_add(charge);
+            delivery.attempts = delivery.attempts.saturating_add(added_attempts);
             delivery.due_at = due_at.unwrap_or(delivery.due_at);
             delivery.last_error = Some(error.clone());
             delivery.error_id = error_id;
@@ -120,7 +120,7 @@ impl State {
         });
     }
 
-    /// Gives back, uncharged, what is held behind a delivery in its run.
+    /// Gives back, without counting an attempt, what is held behind a delivery in its run.
     fn drop_behind(&mut self, place: Place) {
         let key = self
             .events

@@ -214,7 +214,7 @@ impl AfterCrash {
     /// A session that claims ahead holds more deliveries than it can run, and the store cannot tell which had started. So
     /// the first claim of each is spared. Later claims are limited to one per slot.
     #[must_use]
-    pub fn charge(
+    pub fn added_attempts(
         &self,
         handler: &HandlerId,
         attempts: u32,

@@ -95,7 +95,7 @@ pub enum Verdict {
         /// The failure, as the JSON text of an [`crate::error::ErrorInfo`].
         error: String,
         /// Whether to count an attempt. This is `true` if the handler ran.
-        charge: bool,
+        counted: bool,
     },
     /// Returns the delivery to the queue with its due time unchanged. No attempt is counted.
     Release,

@@ -195,7 +195,7 @@ async fn after_a_store_failure_drain_cancels_its_handlers_before_closing_its_ses
     assert_eq!(
         (left.len(), left[0].attempts),
         (1, 0),
-        "the second goes back uncharged"
+        "the second goes back uncounted"
     );
 }
 
@@ -306,7 +306,7 @@ async fn a_drain_waits_for_the_cleanup_of_the_previous_drain() {
     assert_eq!(
         seen.all(),
         ["a 1", "a 1"],
-        "it is not charged for a caller that went away"
+        "it is not counted for a caller that went away"
     );
 }
 

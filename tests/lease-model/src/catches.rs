@@ -12,11 +12,10 @@ use crate::mutant::Mutant::{
     NoTurnNumber, NumberByLanes, OrphansForgotten, RenameNotLearned, RenewalBeforeLoss, RereadOnce,
     RestartEndsPassedDeadline, RunsOfReturned, SameOwner, SessionByNumber, SettleKeepsInFlight,
     ShareAmongAll, ShareRoundedDown, SignOfAnyStart, SilenceNotTested, StartWhenWritten,
-    StrictGoesOn, TakeUnknown, TakeoverBeyondLanes, TakeoverChargesAll, TakeoverFencesKnown,
+    StrictGoesOn, TakeUnknown, TakeoverBeyondLanes, TakeoverCountsAll, TakeoverFencesKnown,
     TakeoverKeepsRow, TakeoverLeavesBytes, TakeoverNeedsLanes, TakeoverNeedsSession,
     TakeoverOfRenewed, TakeoverPartial, TakeoverPastLocks, TakeoverReadsBeforeLock,
-    TakeoverWithoutBump, TakeoverWithoutCharge, TurnBeforeSettled, TurnWithoutRow,
-    UnnumberedReread,
+    TakeoverWithoutBump, TakeoverWithoutCount, TurnBeforeSettled, TurnWithoutRow, UnnumberedReread,
 };
 
 /// Protocol rules to leave out, and the configuration in which the search tests their absence.
@@ -88,8 +87,8 @@ fn takeovers() -> Vec<Catch> {
     vec![
         catch(&[CompletionWithoutClaims], unkeyed(&[A, A], "p")),
         catch(&[TakeoverWithoutBump], unkeyed(&[A, A], "p")),
-        catch(&[TakeoverWithoutCharge], unkeyed(&[A, A], "c")),
-        catch(&[TakeoverChargesAll], run_of_two(&[A, A], "c")),
+        catch(&[TakeoverWithoutCount], unkeyed(&[A, A], "c")),
+        catch(&[TakeoverCountsAll], run_of_two(&[A, A], "c")),
         catch(&[TakeoverPastLocks], unkeyed(&[A, A], "c").transactional(A)),
         catch(&[TakeoverReadsBeforeLock], unkeyed(&[A, A], "p")),
         catch(&[TakeoverPartial], two_handlers(&[AB, B], "c")),

@@ -10,11 +10,11 @@ pub(crate) const EFFECT_TWICE: &str = "a handler's own transaction commits at mo
 pub(crate) const NO_EFFECT: &str =
     "what a handler completes in its own transaction is not completed without its effect";
 pub(crate) const MARK_HIDES: &str = "a key's mark does not change what a claim returns";
-pub(crate) const CHARGED_AFTER: &str = "a takeover charges nothing whose attempt had ended";
-pub(crate) const CHARGED_FOLLOWER: &str = "a takeover charges no follower that never started";
-pub(crate) const CHARGED_TWICE: &str = "nobody is charged twice for another";
+pub(crate) const COUNTED_AFTER: &str = "a takeover counts nothing whose attempt had ended";
+pub(crate) const COUNTED_FOLLOWER: &str = "a takeover counts no follower that never started";
+pub(crate) const COUNTED_TWICE: &str = "nobody is counted twice for another";
 pub(crate) const NOT_FENCED: &str = "a takeover fences everything that ran";
-pub(crate) const NOT_CHARGED: &str = "a takeover charges what ran, or what stood before it";
+pub(crate) const NOT_COUNTED: &str = "a takeover counts what ran, or what stood before it";
 pub(crate) const LIVES: &str = "a session is lost only with its row";
 pub(crate) const TOLD: &str =
     "a worker is told that its completion took effect, unless that answer was lost";

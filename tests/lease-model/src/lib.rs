@@ -7,7 +7,7 @@
 //! statements that run late.
 //!
 //! A *turn* is the statement that completes deliveries, renews the lease and claims. A *settlement* reschedules,
-//! dead-letters or releases deliveries. To *charge* a delivery is to count an attempt toward its limit. A worker's
+//! dead-letters or releases deliveries. To *count* a delivery is to add an attempt toward its limit. A worker's
 //! *local deadline* is the time until which it may assume that its lease is valid.
 //!
 //! # Invariants
@@ -16,8 +16,8 @@
 //! - A key's deliveries start in order, each after its predecessors have completed or are dead. In a run that may be
 //!   replayed, each starts after its worker has finished the predecessors.
 //! - A completion or settlement under an ended claim changes nothing. A handler's own transaction commits at most once.
-//! - A takeover fences every delivery that ran. It charges the deliveries that ran or were first in their run, and
-//!   never charges a delivery twice for another's crash.
+//! - A takeover fences every delivery that ran. It counts the deliveries that ran or were first in their run, and
+//!   never counts a delivery twice for another's crash.
 //! - A session is lost only when its row is deleted, whatever its own late statements do.
 //! - A session is not taken over for a missing liveness lock while its connection is open, or before its local
 //!   deadline.

@@ -8,9 +8,9 @@ pub enum Mutant {
     /// A takeover does not change the fencing tokens of the deliveries that it releases.
     TakeoverWithoutBump,
     /// A takeover counts no attempts.
-    TakeoverWithoutCharge,
+    TakeoverWithoutCount,
     /// A takeover counts an attempt for every delivery of a run, not only the first.
-    TakeoverChargesAll,
+    TakeoverCountsAll,
     /// A takeover continues although a delivery is locked by its handler's transaction.
     TakeoverPastLocks,
     /// A takeover reads the dead session's in-flight deliveries before it locks the session's row.

@@ -5,7 +5,7 @@
 
 use crate::config::{Config, bits};
 use crate::database::free_lanes;
-use crate::invariants::{CHARGED_AFTER, CHARGED_FOLLOWER, CHARGED_TWICE, NOT_CHARGED, NOT_FENCED};
+use crate::invariants::{COUNTED_AFTER, COUNTED_FOLLOWER, COUNTED_TWICE, NOT_COUNTED, NOT_FENCED};
 use crate::mutant::Mutant;
 use crate::state::{H, Lanes, Lock, Owner, Ran, Session, State, Tx};
 
@@ -55,7 +55,7 @@ pub(crate) fn roll_back(state: &mut State, victim: Owner) {
 
 struct Freed {
     held: u8,
-    charged: u8,
+    counted: u8,
 }
 
 /// Finishes a takeover: releases the dead session's deliveries and lanes, deletes its row and commits. Rolls back if a
@@ -84,12 +84,12 @@ pub(crate) fn free(
         held &= !locked;
     }
     let heads = bits(held).filter(|&place| {
-        config.before(place) & held == 0 || config.lacks(Mutant::TakeoverChargesAll)
+        config.before(place) & held == 0 || config.lacks(Mutant::TakeoverCountsAll)
     });
-    let charged = heads
-        .filter(|_| !config.lacks(Mutant::TakeoverWithoutCharge))
+    let counted = heads
+        .filter(|_| !config.lacks(Mutant::TakeoverWithoutCount))
         .fold(0, |set, place| set | 1 << place);
-    let freed = Freed { held, charged };
+    let freed = Freed { held, counted };
     check(config, state, victim, &freed)?;
     for place in bits(held) {
         let delivery = &mut state.deliveries[place];
@@ -145,22 +145,22 @@ fn check(
     victim: Owner,
     freed: &Freed,
 ) -> Result<(), &'static str> {
-    for place in bits(freed.charged) {
+    for place in bits(freed.counted) {
         let delivery = state.deliveries[place];
         if delivery.holder != victim {
-            return Err(CHARGED_AFTER);
+            return Err(COUNTED_AFTER);
         }
         let waits = bits(config.before(place) & !state.requeued)
             .any(|before| state.deliveries[before].is_live());
         if delivery.ran == Ran::Not && waits {
-            return Err(CHARGED_FOLLOWER);
+            return Err(COUNTED_FOLLOWER);
         }
         let runs = |other: usize| {
             state.deliveries[other].holder == victim && state.deliveries[other].ran == Ran::Started
         };
         if delivery.ran == Ran::Succeeded && bits(config.chain(place)).any(runs) {
             if state.innocent & (1 << place) != 0 {
-                return Err(CHARGED_TWICE);
+                return Err(COUNTED_TWICE);
             }
             state.innocent |= 1 << place;
         }
@@ -172,8 +172,8 @@ fn check(
         if freed.held & (1 << place) == 0 {
             return Err(NOT_FENCED);
         }
-        if freed.charged & (1 << place | config.before(place)) == 0 {
-            return Err(NOT_CHARGED);
+        if freed.counted & (1 << place | config.before(place)) == 0 {
+            return Err(NOT_COUNTED);
         }
     }
     Ok(())

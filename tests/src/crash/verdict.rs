@@ -710,7 +710,7 @@ impl<'a> Judge<'a> {
                 &start.name,
             );
         }
-        let charged = start.attempt.saturating_sub(last.attempt);
+        let counted = start.attempt.saturating_sub(last.attempt);
         let claims = start.claims - last.claims;
         // A graceful shutdown, a lost commit response and a lost lease are not failures of the handler, so they need
         // not count as attempts.
@@ -723,9 +723,9 @@ impl<'a> Judge<'a> {
         let is_unstored = deed.is_some() || self.follows_a_freeze(last_number);
         let spared = (handler == "ledger" && last.claims == 0 && (!failed || is_unstored))
             || self.isolation_timed_out(last_number, last);
-        if (charged == 0 && !free && !spared) || i64::from(charged) > claims {
+        if (counted == 0 && !free && !spared) || i64::from(counted) > claims {
             self.fault_of(
-                &format!("`{handler}`: {charged} attempts charged for {claims} claims"),
+                &format!("`{handler}`: {counted} attempts counted for {claims} claims"),
                 &start.name,
             );
         }

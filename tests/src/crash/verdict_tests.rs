@@ -315,7 +315,7 @@ fn a_retry_with_a_wrong_claim_count_or_attempt_count_is_detected() {
         }
     };
     expect("ran twice under claim 0", twice(0, 1));
-    expect("0 attempts charged for 1 claims", twice(1, 1));
+    expect("0 attempts counted for 1 claims", twice(1, 1));
     expect("attempt 3 after 1 claims", twice(1, 3));
 }
 
@@ -365,7 +365,7 @@ fn a_failed_transactional_call_goes_uncounted_only_right_after_a_freeze() {
         let freeze = [What::Stop, What::Continue].map(line);
         evidence.journal.splice(at..at, freeze);
         let faults = judge(&evidence).0.concat();
-        assert_eq!(faults.contains("0 attempts charged"), is_reported);
+        assert_eq!(faults.contains("0 attempts counted"), is_reported);
         assert_eq!(faults.is_empty(), !is_reported, "{faults}");
     }
 }
@@ -478,7 +478,7 @@ fn a_poison_message_is_allowed_an_extra_attempt_only_if_it_could_not_run_alone()
         evidence.journal.insert(last, isolation);
         let faults = judge(&evidence).0.concat();
         assert_eq!(faults.contains("more often than its attempts"), is_reported);
-        assert_eq!(faults.contains("0 attempts charged"), is_reported);
+        assert_eq!(faults.contains("0 attempts counted"), is_reported);
         assert_eq!(faults.is_empty(), !is_reported, "{faults}");
     }
 }

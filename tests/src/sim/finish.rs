@@ -207,7 +207,7 @@ fn check_deliveries(world: &World) {
         }
         let replayed = plan.order == relaybus::registry::Order::Replay && !plan.transactional;
         // The bus grants one extra attempt after crashes, unless the handler allows only a single attempt.
-        let most = plan.attempts + u32::from(plan.attempts > 1) + delivery.uncharged;
+        let most = plan.attempts + u32::from(plan.attempts > 1) + delivery.uncounted;
         // A handler with `batch` can be called several times within one attempt.
         if !replayed && plan.batching == Batching::None && delivery.starts > most {
             let text = format!(

@@ -58,7 +58,7 @@ pub enum Mutation {
     /// Renewals are acknowledged but not written.
     ForgetRenewals,
     /// Failed attempts do not count toward the attempt limit.
-    ChargeNothing,
+    CountNothing,
     /// Publishing reports success but stores nothing.
     DropPublishes,
     /// A rollback commits.
@@ -84,7 +84,7 @@ impl Mutation {
         Self::UnfencedTransactions,
         Self::StealEarly,
         Self::ForgetRenewals,
-        Self::ChargeNothing,
+        Self::CountNothing,
         Self::DropPublishes,
         Self::RollbackCommits,
         Self::ForgetParking,

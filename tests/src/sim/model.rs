@@ -53,7 +53,7 @@ pub(crate) struct Delivery {
     pub(crate) attempts: u32,
     pub(crate) starts: u32,
     /// The number of handler calls that are exempt from the attempt limit.
-    pub(crate) uncharged: u32,
+    pub(crate) uncounted: u32,
     pub(crate) effects: u32,
     /// The process and the fencing token of each successful attempt.
     pub(crate) succeeded: Vec<(String, LeaseToken)>,
@@ -292,10 +292,10 @@ impl Model {
         }
         if claimed.attempts != delivery.attempts {
             let text = format!(
-                "the store charged {} attempts, expected {}",
+                "the store counted {} attempts, expected {}",
                 claimed.attempts, delivery.attempts
             );
-            return self.broke("attempts charged", &name, text);
+            return self.broke("attempts counted", &name, text);
         }
         let hold = Hold {
             session,
@@ -433,21 +433,21 @@ impl Model {
 
     /// Checks that an attempt is counted only if it started and was not cancelled by a shutdown.
     fn check_verdict(&mut self, name: &Name, verdict: &Verdict) {
-        let (error, charge) = match verdict {
+        let (error, counted) = match verdict {
             Verdict::Reschedule { error, .. } => (error, true),
             Verdict::Postpone { error, .. } => (error, false),
-            Verdict::DeadLetter { error, charge } => (error, *charge),
+            Verdict::DeadLetter { error, counted } => (error, *counted),
             Verdict::Release | Verdict::Join { .. } => return,
         };
         let started = self
             .deliveries
             .get(name)
             .is_some_and(|delivery| matches!(&delivery.status, Status::Held(hold) if hold.started));
-        if charge && !started {
+        if counted && !started {
             self.broke(
-                "attempts charged",
+                "attempts counted",
                 name,
-                format!("charged without a run: {error}"),
+                format!("counted without a run: {error}"),
             );
         }
         if matches!(verdict, Verdict::DeadLetter { .. }) {
@@ -458,9 +458,9 @@ impl Model {
         }
         if error.contains("RELAYBUS_DISPATCHER_STOPPED") {
             self.broke(
-                "attempts charged",
+                "attempts counted",
                 name,
-                "charged, although the bus stopped",
+                "counted, although the bus stopped",
             );
         }
     }
@@ -498,12 +498,12 @@ impl Model {
         }
     }
 
-    /// Makes a claimed delivery pending again, and adds `charge` to its attempts.
-    pub(crate) fn release(&mut self, name: &Name, charge: u32) {
+    /// Makes a claimed delivery pending again, and adds `added_attempts` to its attempts.
+    pub(crate) fn release(&mut self, name: &Name, added_attempts: u32) {
         if let Some(delivery) = self.deliveries.get_mut(name) {
             let started = matches!(&delivery.status, Status::Held(hold) if hold.started);
-            delivery.attempts += charge;
-            delivery.uncharged += u32::from(started && charge == 0);
+            delivery.attempts += added_attempts;
+            delivery.uncounted += u32::from(started && added_attempts == 0);
             delivery.status = Status::Pending;
         }
     }
@@ -536,7 +536,7 @@ impl Delivery {
             status: Status::Pending,
             attempts: 0,
             starts: 0,
-            uncharged: 0,
+            uncounted: 0,
             effects: 0,
             succeeded: Vec::new(),
             reports: 0,
@@ -554,15 +554,15 @@ impl Delivery {
         let started = matches!(&self.status, Status::Held(hold) if hold.started);
         match verdict {
             Verdict::Release | Verdict::Postpone { .. } | Verdict::Join { .. } => {
-                self.uncharged += u32::from(started);
+                self.uncounted += u32::from(started);
                 self.status = Status::Pending;
             }
             Verdict::Reschedule { .. } => {
                 self.attempts += 1;
                 self.status = Status::Pending;
             }
-            Verdict::DeadLetter { charge, .. } => {
-                self.attempts += u32::from(*charge);
+            Verdict::DeadLetter { counted, .. } => {
+                self.attempts += u32::from(*counted);
                 self.status = Status::Dead;
                 self.ended_by = Some(process.to_owned());
             }

@@ -236,7 +236,7 @@ impl Link {
         let mut sent = settlements.to_vec();
         match self.mutation() {
             Mutation::DropSettlements => sent.clear(),
-            Mutation::ChargeNothing => sent.iter_mut().for_each(|settlement| {
+            Mutation::CountNothing => sent.iter_mut().for_each(|settlement| {
                 if matches!(settlement.verdict, Verdict::Reschedule { .. }) {
                     settlement.verdict = Verdict::Release;
                 }

@@ -143,7 +143,7 @@ async fn attempts(bus: &RelayBus<AnyStore>) -> Vec<u32> {
     attempts
 }
 
-async fn only_the_poison_is_charged(bus: RelayBus<AnyStore>, seen: Arc<Seen>) {
+async fn only_the_poison_is_counted(bus: RelayBus<AnyStore>, seen: Arc<Seen>) {
     *seen.failure.lock().unwrap() = Some(|| Error::store_retryable("failed", "on purpose"));
     publish(&bus, KEYS, 0).await;
     bus.drain().await.unwrap();
@@ -154,9 +154,9 @@ async fn only_the_poison_is_charged(bus: RelayBus<AnyStore>, seen: Arc<Seen>) {
     let mut expected: Vec<u32> = (0..EVENTS).filter(|number| !waits(number)).collect();
     expected.sort_by_key(|number| number % KEYS);
     assert_eq!(handled, expected);
-    let mut charged: Vec<u32> = vec![0; (0..EVENTS).filter(waits).count() - 1];
-    charged.push(1);
-    assert_eq!(attempts(&bus).await, charged);
+    let mut counted: Vec<u32> = vec![0; (0..EVENTS).filter(waits).count() - 1];
+    counted.push(1);
+    assert_eq!(attempts(&bus).await, counted);
     bus.stop().await.unwrap();
 }
 
@@ -169,7 +169,7 @@ pub(crate) async fn a_shared_transaction_counts_an_attempt_only_for_the_failed_e
         DispatcherOptions::default(),
     )
     .await;
-    only_the_poison_is_charged(bus, seen).await;
+    only_the_poison_is_counted(bus, seen).await;
 }
 
 pub(crate) async fn a_failed_transactional_batch_is_split_to_isolate_the_failing_event(
@@ -181,14 +181,14 @@ pub(crate) async fn a_failed_transactional_batch_is_split_to_isolate_the_failing
         DispatcherOptions::default(),
     )
     .await;
-    only_the_poison_is_charged(bus, seen).await;
+    only_the_poison_is_counted(bus, seen).await;
 }
 
 pub(crate) async fn a_failed_non_transactional_batch_is_split_to_isolate_the_failing_event(
     database: &TestDatabase,
 ) {
     let (bus, seen) = bus(database, handlers![api], DispatcherOptions::default()).await;
-    only_the_poison_is_charged(bus, seen).await;
+    only_the_poison_is_counted(bus, seen).await;
 }
 
 pub(crate) async fn batches_reach_their_full_size_unless_bytes_in_flight_limits_them(

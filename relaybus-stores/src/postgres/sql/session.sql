@@ -162,11 +162,11 @@ SELECT * FROM by_id WHERE {>has_primary_key}
 UNION ALL SELECT * FROM (SELECT * FROM a UNION ALL SELECT * FROM b) scanned WHERE NOT {>has_primary_key}
 
 -- name: free_held
--- binds: at ids charges due now
-UPDATE {deliveries} d SET claims = d.claims + 1, attempts = d.attempts + t.charge,
+-- binds: at ids added_attempts due now
+UPDATE {deliveries} d SET claims = d.claims + 1, attempts = d.attempts + t.added_attempts,
   available_at = coalesce(t.due, least(d.available_at, :now::timestamptz)),
   updated_at = CASE WHEN t.due IS NULL AND d.available_at <= :now::timestamptz THEN d.updated_at ELSE :now::timestamptz END
-FROM unnest(:at::tid[], :ids::bigint[], :charges::int[], :due::timestamptz[]) AS t(at, id, charge, due)
+FROM unnest(:at::tid[], :ids::bigint[], :added_attempts::int[], :due::timestamptz[]) AS t(at, id, added_attempts, due)
 WHERE d.ctid = t.at AND d.id + 0 = t.id
 
 -- name: free_lanes

@@ -3,16 +3,16 @@
 -- name: settle
 -- Retries, releases or dead-letters deliveries, and updates the session's in-flight list in the same statement. A delivery
 -- with a value in `keys` joins that key.
--- binds: owner turn running now at ids claims charges dead may_park due errors error_ids failures keys lanes parking
+-- binds: owner turn running now at ids claims added_attempts dead may_park due errors error_ids failures keys lanes parking
 WITH me AS MATERIALIZED (
   UPDATE {sessions} SET turn = :turn, in_flight = :running::bigint[] WHERE owner = :owner AND turn < :turn RETURNING 1
 ), s AS MATERIALIZED (
   SELECT *, CASE WHEN key IS NOT NULL THEN nextval({numbers_literal}) END AS sequence
-  FROM unnest(:at::tid[], :ids::bigint[], :claims::int[], :charges::int[], :dead::boolean[], :may_park::boolean[], :due::timestamptz[],
+  FROM unnest(:at::tid[], :ids::bigint[], :claims::int[], :added_attempts::int[], :dead::boolean[], :may_park::boolean[], :due::timestamptz[],
     :errors::text[], :error_ids::int[], :failures::text[], :keys::bigint[], :lanes::smallint[])
-    AS t(at, id, claims, charge, dead, may_park, due, error, error_id, failure, key, lane)
+    AS t(at, id, claims, added_attempts, dead, may_park, due, error, error_id, failure, key, lane)
 ), u AS (
-  UPDATE {deliveries} t SET claims = t.claims + (s.key IS NULL)::int, attempts = t.attempts + s.charge, dead = s.dead,
+  UPDATE {deliveries} t SET claims = t.claims + (s.key IS NULL)::int, attempts = t.attempts + s.added_attempts, dead = s.dead,
     key = coalesce(s.key, t.key), sequence = coalesce(s.sequence, t.sequence), lane = coalesce(s.lane, t.lane),{#queues}
     queue = CASE WHEN s.key IS NULL THEN t.queue ELSE '1' END, tenant = CASE WHEN s.key IS NULL THEN t.tenant END,{/queues}
     available_at = coalesce(s.due, least(t.available_at, :now::timestamptz)), last_error = coalesce(s.error::json, t.last_error),

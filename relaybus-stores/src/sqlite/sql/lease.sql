@@ -82,7 +82,7 @@ SELECT handler, due_at, seq, claims, session, key, attempts, last_error FROM {re
 -- which a live session releases its own deliveries.
 -- binds: now rows
 {#rows}UPDATE {ready} SET session = NULL, due_at = coalesce(:rows.free_at, min(due_at, :now)), claims = claims + 1,
-  attempts = min(attempts + :rows.charge, 2147483647)
+  attempts = min(attempts + :rows.added_attempts, 2147483647)
 WHERE handler = :rows.handler AND due_at = :rows.due_at AND seq = :rows.seq AND claims = :rows.claims AND session = :rows.session{^own}
   AND NOT EXISTS (SELECT 1 FROM {sessions} WHERE id = :rows.session AND expires_at >= 0){/own};
 {/rows}

@@ -75,7 +75,7 @@ pub fn again(due_at: Timestamp) -> Verdict {
 pub fn dead_lettered() -> Verdict {
     Verdict::DeadLetter {
         error: failure(),
-        charge: true,
+        counted: true,
     }
 }
 

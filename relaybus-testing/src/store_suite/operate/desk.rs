@@ -160,7 +160,7 @@ pub(super) fn kind(name: &str, message: &str) -> ErrorId {
 pub(super) fn dies_of(message: &str) -> Verdict {
     Verdict::DeadLetter {
         error: error(message),
-        charge: true,
+        counted: true,
     }
 }
 

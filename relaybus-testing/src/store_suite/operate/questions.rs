@@ -160,7 +160,7 @@ pub async fn the_first_failure_and_the_last_nine_are_kept<F: StoreFactory>(f: &F
             3 | 12 => Verdict::Postpone { due_at, error },
             5 | 14 => Verdict::DeadLetter {
                 error,
-                charge: second == 5,
+                counted: second == 5,
             },
             _ => Verdict::Reschedule { due_at, error },
         };

@@ -25,19 +25,19 @@ faults! {
     SaysHeld IgnoresIsolation IgnoresEarlyEnds
     ClaimsForEveryHandler IgnoresTheLimit IgnoresSlots NeverSaysMore HidesThatItIsFull IgnoresBytes HandsOutTwice HandsOutWhatOthersHold LosesClaims
     ClaimsEarly CountsRunningDeliveries SpendsItsLimitOnBlockedKeys WrongLanes SwapsAnswers
-    HasNoOrder KeepsEverythingInOrder HasNoRuns ReversesRuns EndsRunsEarly ForgetsTheRest CountsClaimsAsAttempts ChargesTheRest
-    NeverTakesOver TakesOverUncharged TakesOverTheLiving IgnoresRenewals ShortensLeases RefusesExpiredSessions
-    RevivesLostSessions MeasuresLeasesByTheWallClock WaitsForTheClock ChargesAtClose HandsNothingBack ForgetsAttempts
+    HasNoOrder KeepsEverythingInOrder HasNoRuns ReversesRuns EndsRunsEarly ForgetsTheRest CountsClaimsAsAttempts CountsTheRest
+    NeverTakesOver TakesOverUncounted TakesOverTheLiving IgnoresRenewals ShortensLeases RefusesExpiredSessions
+    RevivesLostSessions MeasuresLeasesByTheWallClock WaitsForTheClock CountsAtClose HandsNothingBack ForgetsAttempts
     RunsPoisonAtOnce WakesTwice ReleasesParkedKeys AlwaysParks HidesParkedKeys TakesRemovedForDone
-    IgnoresTokens SaysApplied ForgetsCompletions RetriesAtOnce ForgetsFailures ChargesReleases DeletesDeadLetters
-    AlwaysChargesDeadLetters ChargesPostponements
+    IgnoresTokens SaysApplied ForgetsCompletions RetriesAtOnce ForgetsFailures CountsReleases DeletesDeadLetters
+    AlwaysCountsDeadLetters CountsPostponements
     ForgetsTheHandled RequeuesAnything SkipsBetweenPages ListsBackwards HidesUnknownHandlers CountsTheHeldAsPending PurgesWithoutEnd
     PurgesTheYoung PurgesTheDeadUnasked KeepsTheDead HasNoHistory
     CountsTheDelayedAsWaiting RequeuesByTimeOfDeath RequeuesAtOnce TakesAllForFailing
     TakesAnyCursor LocatesOnlyTheUnmoved KeepsFewFailures GivesTheTurnToTheEarliest CountsWithoutEnd HasWildcards
     ChangesBeforeItRecords RepeatsSteps ReplacesEveryReport DeletesTheEndOfARange OverrulesWorkers
     GivesUpWithoutAWord PausesWholeHandlers ResumesWholeHandlers CutsPausedKeys HandsOverWithoutEnd EndsNoSession HidesPauses
-    IgnoresPriorities LosesTheDefaultQueue SkipsNoTenant HidesLowQueues DropsRateLimits ChargesRateLimits KeepsRateLimits ErasesThePending
+    IgnoresPriorities LosesTheDefaultQueue SkipsNoTenant HidesLowQueues DropsRateLimits CountsRateLimits KeepsRateLimits ErasesThePending
     ForgetsAnnouncements CountsDueRetries RunsRetriesAtOnce
     CancelsByDeleting TakesTimersEarly IgnoresMaxWait
 }

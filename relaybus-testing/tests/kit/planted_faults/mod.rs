@@ -155,14 +155,14 @@ planted_faults! {
     catches_a_store_that_forgets_the_rest_of_a_run:
         ForgetsTheRest => runs::a_failed_element_gives_back_the_rest;
     catches_a_store_that_counts_claims_as_attempts:
-        CountsClaimsAsAttempts => lease::closing_a_session_hands_back_uncharged;
+        CountsClaimsAsAttempts => lease::closing_a_session_counts_no_attempt;
     catches_a_store_that_counts_attempts_for_the_rest_of_a_run:
-        ChargesTheRest => runs::a_failed_element_gives_back_the_rest;
+        CountsTheRest => runs::a_failed_element_gives_back_the_rest;
 
     catches_a_store_that_never_takes_over:
         NeverTakesOver => lease::a_dead_workers_delivery_is_redelivered;
     catches_a_store_that_counts_no_attempt_at_a_takeover:
-        TakesOverUncharged => lease::a_poison_delivery_is_charged_every_time;
+        TakesOverUncounted => lease::every_crash_of_a_poison_delivery_counts;
     catches_a_store_that_takes_over_live_sessions:
         TakesOverTheLiving => lease::a_renewing_session_is_never_taken_over;
     catches_a_store_that_ignores_renewals:
@@ -182,11 +182,11 @@ planted_faults! {
     catches_a_store_that_revives_lost_sessions:
         RevivesLostSessions => lease::a_worker_that_lost_its_session_changes_nothing;
     catches_a_store_that_counts_attempts_when_a_session_closes:
-        ChargesAtClose => lease::closing_a_session_hands_back_uncharged;
+        CountsAtClose => lease::closing_a_session_counts_no_attempt;
     catches_a_store_that_releases_nothing_when_a_session_closes:
         HandsNothingBack => lease::leases_of_a_closed_session_are_fenced;
     catches_a_store_that_forgets_attempts:
-        ForgetsAttempts => lease::a_poison_delivery_is_charged_every_time;
+        ForgetsAttempts => lease::every_crash_of_a_poison_delivery_counts;
     catches_a_store_that_retries_poison_messages_immediately:
         RunsPoisonAtOnce => lease::a_second_crash_makes_a_delivery_wait;
 
@@ -201,13 +201,13 @@ planted_faults! {
     catches_a_store_that_forgets_failures:
         ForgetsFailures => settle::a_rescheduled_delivery_comes_back_when_due;
     catches_a_store_that_counts_a_release_as_an_attempt:
-        ChargesReleases => settle::a_released_delivery_goes_back_as_it_was;
+        CountsReleases => settle::a_released_delivery_goes_back_as_it_was;
     catches_a_store_that_counts_a_postponement_as_an_attempt:
-        ChargesPostponements => settle::a_postponed_delivery_costs_no_attempt;
+        CountsPostponements => settle::a_postponed_delivery_costs_no_attempt;
     catches_a_store_that_deletes_instead_of_dead_lettering:
         DeletesDeadLetters => settle::a_dead_lettered_delivery_is_dead;
     catches_a_store_that_always_counts_an_attempt_when_dead_lettering:
-        AlwaysChargesDeadLetters => settle::dead_lettering_may_charge_nothing;
+        AlwaysCountsDeadLetters => settle::dead_lettering_may_count_no_attempt;
 
     catches_a_store_that_omits_handled_events_from_lists:
         ForgetsTheHandled => admin::events_are_listed_whoever_handles_them;
@@ -301,7 +301,7 @@ planted_faults! {
     catches_a_store_that_drops_rate_limits:
         DropsRateLimits => operate::a_rate_limit_is_shared_until_a_resume;
     catches_a_store_that_counts_a_rate_limit_as_an_attempt:
-        ChargesRateLimits => operate::a_rate_limit_is_shared_until_a_resume;
+        CountsRateLimits => operate::a_rate_limit_is_shared_until_a_resume;
     catches_a_store_that_keeps_rate_limits_after_a_resume:
         KeepsRateLimits => operate::a_rate_limit_is_shared_until_a_resume;
     catches_a_store_that_erases_pending_payloads:

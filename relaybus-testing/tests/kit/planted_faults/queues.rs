@@ -38,7 +38,7 @@ impl Mutant {
     pub(crate) fn spoil_rate_limit(&self, settlement: &mut Settlement, now: Timestamp) {
         match self.fault {
             Fault::DropsRateLimits => settlement.rate_limit = None,
-            Fault::ChargesRateLimits if settlement.rate_limit.is_some() => {
+            Fault::CountsRateLimits if settlement.rate_limit.is_some() => {
                 settlement.verdict = again(now)
             }
             _ => {}

@@ -50,9 +50,9 @@ impl Mutant {
                 .await?;
             return Ok(turn.completed[0]);
         }
-        if self.is(Fault::ChargesTheRest) {
+        if self.is(Fault::CountsTheRest) {
             self.notes()
-                .overcharged
+                .overcounted
                 .extend(settlement.rest.iter().map(Lease::delivery_id));
         }
         Ok(session.inner.settle(&[settlement], now).await?[0])
@@ -69,17 +69,17 @@ impl Mutant {
                 due_at,
                 error: "{}".to_owned(),
             },
-            (Fault::ChargesReleases, Verdict::Release) => Verdict::Reschedule {
+            (Fault::CountsReleases, Verdict::Release) => Verdict::Reschedule {
                 due_at: settlement.lease.due_at,
                 error: "{}".to_owned(),
             },
-            (Fault::ChargesPostponements, Verdict::Postpone { due_at, error }) => {
+            (Fault::CountsPostponements, Verdict::Postpone { due_at, error }) => {
                 Verdict::Reschedule { due_at, error }
             }
-            (Fault::AlwaysChargesDeadLetters, Verdict::DeadLetter { error, .. }) => {
+            (Fault::AlwaysCountsDeadLetters, Verdict::DeadLetter { error, .. }) => {
                 Verdict::DeadLetter {
                     error,
-                    charge: true,
+                    counted: true,
                 }
             }
             (_, verdict) => verdict,
@@ -100,7 +100,7 @@ impl Mutant {
         };
         match self.fault {
             Fault::HandsNothingBack => return Ok(()),
-            Fault::ChargesAtClose => {
+            Fault::CountsAtClose => {
                 for run in std::mem::take(&mut session.held) {
                     let verdict = Verdict::Reschedule {
                         due_at: now,

@@ -76,7 +76,7 @@ pub(crate) struct Notes {
     /// The last lease of each delivery.
     pub(crate) leases: HashMap<DeliveryId, Lease>,
     /// Deliveries whose attempt count is reported one too high.
-    pub(crate) overcharged: HashSet<DeliveryId>,
+    pub(crate) overcounted: HashSet<DeliveryId>,
     /// Deliveries that remain claimed by a session that no longer tracks them.
     pub(crate) forgotten: HashSet<DeliveryId>,
     /// The number of claimed runs.

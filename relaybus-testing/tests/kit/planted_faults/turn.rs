@@ -111,7 +111,7 @@ impl Mutant {
             };
         }
         let is_victim = |session: &Living| match self.fault {
-            Fault::TakesOverUncharged | Fault::ShortensLeases => session.expires_at < now,
+            Fault::TakesOverUncounted | Fault::ShortensLeases => session.expires_at < now,
             Fault::TakesOverTheLiving => true,
             _ => false,
         };
@@ -295,10 +295,10 @@ impl Mutant {
             Fault::CountsClaimsAsAttempts => {
                 claimed.attempts = u32::try_from(claimed.lease.token.claims).unwrap_or(u32::MAX);
             }
-            Fault::ChargesTheRest => {
+            Fault::CountsTheRest => {
                 claimed.attempts += u32::from(
                     self.notes()
-                        .overcharged
+                        .overcounted
                         .contains(&claimed.lease.delivery_id()),
                 );
             }

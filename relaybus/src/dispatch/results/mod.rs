@@ -74,7 +74,7 @@ impl Results {
         }
         let judge = Judge {
             spec: &active.spec,
-            uncharged: &self.cx.shared.uncharged,
+            uncounted: &self.cx.shared.uncounted,
             chance: &self.cx.engine.chance,
             now: &|| self.cx.engine.time.now(),
             monotonic: &|| self.cx.monotonic(),
@@ -179,7 +179,7 @@ fn note_health(engine: &Engine, spec: &HandlerSpec, claimed: &Claimed, decision:
             let counts: bool = match judgement.verdict {
                 Verdict::Reschedule { .. } => true,
                 // An earlier dead letter had an error that is not retryable, which is the event's fault.
-                Verdict::DeadLetter { charge, .. } => charge && Some(number) == limit,
+                Verdict::DeadLetter { counted, .. } => counted && Some(number) == limit,
                 _ => false,
             };
             let event = &claimed.event;

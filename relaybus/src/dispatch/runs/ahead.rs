@@ -9,12 +9,12 @@
 //! | A handler hangs | It occupies only its own slot. Its depth is 1 until it returns. |
 //! | All slots hang or slow down | Runs that have waited for [`MAX_WAIT`] are released. |
 //! | An urgent event, a retry or another handler's event is claimed | It starts before the runs that were claimed ahead. |
-//! | The process crashes | Only deliveries that were never claimed before are claimed ahead, and [`AfterCrash::charge`] spares those. |
+//! | The process crashes | Only deliveries that were never claimed before are claimed ahead, and [`AfterCrash::added_attempts`] spares those. |
 //! | A claim returns more retries than it has slots | The dispatcher releases them, and its next claim has depth 1. |
 //! | Slots wait for a connection that a chain keeps | A chain ends after a few runs. |
 //! | A pause, a rate limit or a shutdown begins | The waiting runs are released when their turn comes. |
 //!
-//! [`AfterCrash::charge`]: crate::store::AfterCrash::charge
+//! [`AfterCrash::added_attempts`]: crate::store::AfterCrash::added_attempts
 //! [`WorkQueue`]: crate::dispatch::work_queue::WorkQueue
 
 use std::time::Duration;

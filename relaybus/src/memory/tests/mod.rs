@@ -147,7 +147,7 @@ fn failed(due_at: i64) -> Verdict {
 fn dead_lettered() -> Verdict {
     Verdict::DeadLetter {
         error: "{}".to_owned(),
-        charge: true,
+        counted: true,
     }
 }
 

@@ -236,7 +236,7 @@ impl World {
             0 => Verdict::Release,
             1 => Verdict::DeadLetter {
                 error: "{}".to_owned(),
-                charge: self.rng.bool(),
+                counted: self.rng.bool(),
             },
             _ => failed(self.now + self.rng.i64(0..40)),
         };

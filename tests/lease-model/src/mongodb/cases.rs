@@ -1,7 +1,7 @@
 //! The configurations that are searched, and for each rule a configuration that fails without the rule.
 
 use super::config::promise::{
-    ALONE, CHARGE, CLAIM, DOUBT, DUE, DURABLE, FENCE, LIMIT, ORDER, PAUSE,
+    ALONE, ATTEMPTS, CLAIM, DOUBT, DUE, DURABLE, FENCE, LIMIT, ORDER, PAUSE,
 };
 use super::config::{Config, Rule};
 use crate::explore::STUCK;
@@ -79,8 +79,8 @@ pub fn catches() -> Vec<Catch> {
     };
     vec![
         catch(&[Rule::PairsAfterDoubt], "u", "l", STUCK),
-        catch(&[Rule::ListHasClaims], "u", "fc", CHARGE),
-        catch(&[Rule::WalkStopsAtSettled], "kk", "flc", CHARGE),
+        catch(&[Rule::ListHasClaims], "u", "fc", ATTEMPTS),
+        catch(&[Rule::WalkStopsAtSettled], "kk", "flc", ATTEMPTS),
         catch(&STALE_LIST[..2], "u", "lhc", CLAIM),
         catch(STALE_LIST, "kk", "lhc", ORDER),
         catch(&[Rule::ClaimsInWrites], "u", "Tp", FENCE),
@@ -97,7 +97,7 @@ pub fn catches() -> Vec<Catch> {
         catch(&[Rule::NextAfterCompletion], "kk", "", ORDER),
         catch(&[Rule::CutAtNotDue], "kl", "", DUE),
         catch(&[Rule::GiveUpOnConflict], "u", "Tp", CLAIM),
-        catch(&[Rule::OnlyHeadsCharged], "kk", "c", CHARGE),
+        catch(&[Rule::OnlyHeadsCounted], "kk", "c", ATTEMPTS),
         catch(&[Rule::KeyCounter], "kk", "P", ORDER),
         catch(&[Rule::Margin], "u", "p", ALONE),
         catch(&[Rule::DoubtWaits], "u", "Tl", DOUBT),
@@ -106,7 +106,7 @@ pub fn catches() -> Vec<Catch> {
         catch(&[Rule::WholeRunIsReserved], "kk", "s", ALONE),
         catch(&[Rule::ReservationsAreUsed], "u", "s", PAUSE),
         catch(&[Rule::ReservationEndsWhenDue], "u", "s", FENCE),
-        catch(&[Rule::ReservedStartsAreCharged], "kk", "s", CHARGE),
+        catch(&[Rule::ReservedStartsAreCounted], "kk", "s", ATTEMPTS),
         catch(&[Rule::OwnersIgnoreReservations], "kk", "Gs", LIMIT),
     ]
 }

@@ -15,7 +15,7 @@ pub mod promise {
     /// A failover never rolls back an event that has been handled.
     pub const DURABLE: &str = "only what a majority has is handled";
     /// Crashes dead-letter poison messages, and no other deliveries.
-    pub const CHARGE: &str = "a takeover charges what ran, once, and nothing behind it";
+    pub const ATTEMPTS: &str = "a takeover counts what ran, once, and nothing behind it";
     /// A committed attempt never counts as failed, even if the response to its commit was lost.
     pub const DOUBT: &str = "an attempt that commits is not taken for failed";
     /// A non-transactional handler may finish within its lease, even after a takeover for missed heartbeats.
@@ -71,7 +71,7 @@ pub enum Rule {
     /// A takeover changes nothing if it conflicts with a handler's open transaction.
     GiveUpOnConflict,
     /// A takeover counts an attempt only for the first delivery of a run.
-    OnlyHeadsCharged,
+    OnlyHeadsCounted,
     /// Publishers increment a counter for each key, so that a key's events are numbered in commit order.
     KeyCounter,
     /// A takeover waits for a margin that exceeds the clock skew.
@@ -92,7 +92,7 @@ pub enum Rule {
     ReservationEndsWhenDue,
     /// A worker whose session was taken over counts an attempt before it starts the next delivery that is reserved for
     /// it.
-    ReservedStartsAreCharged,
+    ReservedStartsAreCounted,
     /// A handler with a global limit does not run the deliveries that a takeover reserved for its worker.
     OwnersIgnoreReservations,
 }

@@ -137,20 +137,23 @@ impl World<'_> {
             }
             let stops =
                 |other| is_there(other) && (is_held(other) || config.has(Rule::WalkStopsAtSettled));
-            let is_charged: bool =
-                !config.before(delivery).any(stops) || !config.has(Rule::OnlyHeadsCharged);
-            if is_charged {
-                self.judge(promise::CHARGE, is_held(delivery) && self.is_next(delivery));
+            let is_counted: bool =
+                !config.before(delivery).any(stops) || !config.has(Rule::OnlyHeadsCounted);
+            if is_counted {
+                self.judge(
+                    promise::ATTEMPTS,
+                    is_held(delivery) && self.is_next(delivery),
+                );
             } else {
-                self.judge(promise::CHARGE, !snapshot[delivery].ran);
+                self.judge(promise::ATTEMPTS, !snapshot[delivery].ran);
             }
             let document: &mut Delivery = &mut self.state.deliveries[delivery];
             if config.has(Rule::TakeoverCountsUp) {
                 document.end_claim();
             }
-            if waits_for.is_some() && (is_charged || config.has(Rule::WholeRunIsReserved)) {
+            if waits_for.is_some() && (is_counted || config.has(Rule::WholeRunIsReserved)) {
                 (document.due, document.waits_for) = (false, waits_for);
-                (document.is_reserved, document.is_charged) = (true, is_charged);
+                (document.is_reserved, document.is_counted) = (true, is_counted);
             }
         }
         Some(())

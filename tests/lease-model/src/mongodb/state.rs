@@ -35,7 +35,7 @@ pub(super) struct Delivery {
     /// Whether a takeover for missed heartbeats has reserved the delivery for the worker that had claimed it.
     pub(super) is_reserved: bool,
     /// Whether an attempt has been counted for the delivery while `is_reserved` is set.
-    pub(super) is_charged: bool,
+    pub(super) is_counted: bool,
     /// The open transaction that has completed this delivery. Other writes to the delivery wait or conflict.
     pub(super) open: Option<Open>,
     /// Used only to check invariants: the delivery's position in commit order, and whether it ran under the current
@@ -180,7 +180,7 @@ impl Delivery {
 
     pub(super) fn end_claim(&mut self) {
         self.claims += 1;
-        (self.ran, self.is_reserved, self.is_charged) = (false, false, false);
+        (self.ran, self.is_reserved, self.is_counted) = (false, false, false);
     }
 }
 

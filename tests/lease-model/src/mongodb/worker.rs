@@ -238,7 +238,7 @@ impl Acting<'_, '_> {
         world.judge(promise::ORDER, world.is_next(delivery));
         if is_evicted(&me) {
             world.judge(promise::ORDER, document.life == Life::Pending);
-            world.judge(promise::CHARGE, document.is_charged);
+            world.judge(promise::ATTEMPTS, document.is_counted);
             return Some(());
         }
         world.judge(promise::DUE, document.due);
@@ -277,20 +277,20 @@ impl Acting<'_, '_> {
             if has_missed && self.has(Rule::LookAfterMiss) {
                 self.forget_run(delivery);
             }
-            self.charge_next_reserved(delivery);
+            self.count_next_reserved(delivery);
         }
         Some(())
     }
 
-    fn charge_next_reserved(&mut self, completed: usize) {
+    fn count_next_reserved(&mut self, completed: usize) {
         let (config, hand) = (self.world.config, self.me().hand);
         let mut rest = config.key_of(completed);
         if let Some((next, (claims, _))) = rest.find_map(|next| Some((next, hand[next]?))) {
             let document: &mut Delivery = &mut self.world.state.deliveries[next];
-            document.is_charged |= document.is_reserved_for(claims)
+            document.is_counted |= document.is_reserved_for(claims)
                 && !document.due
                 && config.uses_reservations()
-                && config.has(Rule::ReservedStartsAreCharged);
+                && config.has(Rule::ReservedStartsAreCounted);
         }
     }
 

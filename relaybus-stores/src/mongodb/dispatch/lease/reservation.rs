@@ -85,8 +85,8 @@ impl Sessions {
         let changes = changes.into_iter().filter_map(|(lease, mut change)| {
             let attempts: i64 = *session.reserved.get(&lease.delivery_id())?;
             let counts = change.get_document_mut("$inc").ok();
-            let charge: Option<Bson> = counts.and_then(|counts| counts.remove("a"));
-            let attempts: i64 = attempts + charge.and_then(|one| one.as_i64()).unwrap_or(0);
+            let added: Option<Bson> = counts.and_then(|counts| counts.remove("a"));
+            let attempts: i64 = attempts + added.and_then(|one| one.as_i64()).unwrap_or(0);
             change.get_document_mut("$set").ok()?.insert("a", attempts);
             Some((reservation_fence(session, lease), change))
         });

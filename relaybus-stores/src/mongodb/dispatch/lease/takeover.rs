@@ -271,15 +271,15 @@ fn end_claim_update(
         if due_at.is_some() {
             fields.extend(doc! { "ro": &session.lease.owner, "ra": i64::from(row.attempts) });
         }
-        let charge = after_crash.charge(
+        let added = after_crash.added_attempts(
             handler,
             row.attempts,
             row.claims,
             row.error.as_deref(),
             count,
         );
-        if may_have_started && charge > 0 {
-            fields.insert("a", i64::from(row.attempts.saturating_add(charge)));
+        if may_have_started && added > 0 {
+            fields.insert("a", i64::from(row.attempts.saturating_add(added)));
             let attempts: u32 = row.attempts.saturating_add(1);
             due_at = due_at.max(after_crash.due_at(handler, attempts, takeover.at));
         }

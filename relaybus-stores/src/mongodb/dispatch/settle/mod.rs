@@ -279,11 +279,11 @@ fn verdict_update(
     next_position: impl FnOnce() -> i64,
 ) -> Document {
     let due = due_field(lease.key.as_ref());
-    let is_charged = matches!(
+    let is_counted = matches!(
         verdict,
-        Verdict::Reschedule { .. } | Verdict::DeadLetter { charge: true, .. }
+        Verdict::Reschedule { .. } | Verdict::DeadLetter { counted: true, .. }
     );
-    let counts = doc! { "c": 1_i64, "a": i64::from(is_charged) };
+    let counts = doc! { "c": 1_i64, "a": i64::from(is_counted) };
     let (mut change, error) = match verdict {
         Verdict::Reschedule { due_at, error } | Verdict::Postpone { due_at, error } => (
             doc! { "$set": { due: due_at.as_micros(), "y": true, "err": error } },

@@ -134,7 +134,7 @@ impl<'a> ReleaseReason<'a> {
     /// For a delivery that may have started before its worker crashed, returns the number of attempts to add and its
     /// new due time, if any. Returns `None` if no attempt is counted. `held` is the number of deliveries that the
     /// crashed session had in flight.
-    fn charge(
+    fn added_attempts(
         &self,
         handler: &HandlerId,
         row: &HeldRow,
@@ -142,13 +142,13 @@ impl<'a> ReleaseReason<'a> {
     ) -> Option<(i32, Option<Time>)> {
         let attempts: u32 = u32::try_from(row.attempts).unwrap_or(0);
         let (rules, error) = (self.crash?, row.last_error.as_deref());
-        let charge = rules.charge(handler, attempts, row.claims.into(), error, held);
+        let added = rules.added_attempts(handler, attempts, row.claims.into(), error, held);
         let due_at = rules.due_at(handler, attempts.saturating_add(1), self.now);
         // The column holds no limit above `i32::MAX`.
-        (charge > 0).then(|| {
+        (added > 0).then(|| {
             (
                 row.attempts
-                    .checked_add_unsigned(charge)
+                    .checked_add_unsigned(added)
                     .map_or(1, |sum| sum - row.attempts),
                 due_at.map(Time::from),
             )
@@ -325,19 +325,19 @@ impl Sessions {
             read_held(&rows.await?, owned)?
         };
         let started = may_have_started(&held.iter().map(HeldRow::in_its_key).collect::<Vec<_>>());
-        let charge = |(row, started): (&HeldRow, bool)| {
+        let count = |(row, started): (&HeldRow, bool)| {
             let owned = owned
                 .iter()
                 .find(|owned| started && owned.handler == row.handler)?;
-            reason.charge(&owned.name, row, held.len())
+            reason.added_attempts(&owned.name, row, held.len())
         };
-        let charged = held.iter().zip(started).map(charge);
-        let (charges, dues): (Vec<i32>, Vec<Option<Time>>) =
-            charged.map(Option::unwrap_or_default).unzip();
+        let counted = held.iter().zip(started).map(count);
+        let (added_attempts, dues): (Vec<i32>, Vec<Option<Time>>) =
+            counted.map(Option::unwrap_or_default).unzip();
         let binds = Binds::default()
             .bind("at", held.iter().map(|row| row.tid).collect::<Vec<Tid>>())
             .bind("ids", held.iter().map(|row| row.id).collect::<Vec<i64>>())
-            .bind("charges", charges)
+            .bind("added_attempts", added_attempts)
             .bind("due", dues)
             .bind("now", Time::from(reason.now));
         connection.rows(&self.db.sql.free_held, binds).await?;

@@ -57,7 +57,7 @@ struct SettledRow {
     id: i64,
     tid: Tid,
     claims: i32,
-    charge: i32,
+    added_attempts: i32,
     dead: bool,
     may_park: bool,
     due: Option<Time>,
@@ -80,10 +80,12 @@ struct Join {
 impl SettledRow {
     fn of(lease: &Lease, (tid, held): (Tid, bool), verdict: &Verdict, now: Timestamp) -> Self {
         let mut joins = None;
-        let (charge, dead, due, error) = match verdict {
+        let (added_attempts, dead, due, error) = match verdict {
             Verdict::Reschedule { due_at, error } => (1, false, Some(*due_at), Some(error)),
             Verdict::Postpone { due_at, error } => (0, false, Some(*due_at), Some(error)),
-            Verdict::DeadLetter { error, charge } => (i32::from(*charge), true, None, Some(error)),
+            Verdict::DeadLetter { error, counted } => {
+                (i32::from(*counted), true, None, Some(error))
+            }
             Verdict::Release => (0, false, None, None),
             // The lane's owner may have scanned past the old due time.
             Verdict::Join { key } => {
@@ -100,7 +102,7 @@ impl SettledRow {
             id: lease.position,
             tid,
             claims: claims_column(lease.token.claims),
-            charge,
+            added_attempts,
             dead,
             may_park: false,
             due: due.map(Time::from),
@@ -115,7 +117,7 @@ impl SettledRow {
     /// stays pending and no attempt is counted, mark it as safe to claim in a run again, by storing its new `claims`
     /// value in the column `error_id`, which otherwise only dead letters use.
     fn let_rejoin(&mut self) {
-        if !self.dead && self.charge == 0 {
+        if !self.dead && self.added_attempts == 0 {
             self.error_id = self.claims.checked_add(1);
         }
     }
@@ -247,7 +249,7 @@ impl Sessions {
             .bind("at", column(&settled, |one| one.tid))
             .bind("ids", column(&settled, |one| one.id))
             .bind("claims", column(&settled, |one| one.claims))
-            .bind("charges", column(&settled, |one| one.charge))
+            .bind("added_attempts", column(&settled, |one| one.added_attempts))
             .bind("dead", column(&settled, |one| one.dead))
             .bind("may_park", column(&settled, |one| one.may_park))
             .bind("due", column(&settled, |one| one.due))

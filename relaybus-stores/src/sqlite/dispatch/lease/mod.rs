@@ -30,7 +30,7 @@
 //!    gain rows meanwhile.
 //! 3. One transaction releases the rows and deletes the session's row. It matches each row by primary key, `claims` and
 //!    session, and raises `claims`. The handler may have started on any of these rows, so each normally counts an
-//!    attempt (`AfterCrash::charge` has the exceptions). From the second attempt on, the retry is delayed as after a
+//!    attempt (`AfterCrash::added_attempts` has the exceptions). From the second attempt on, the retry is delayed as after a
 //!    failure.
 //!
 //! Races:

@@ -32,7 +32,7 @@ pub(crate) struct RowToRelease {
     /// The delivery's due time after its release. With `None`, it is due immediately.
     pub(crate) free_at: Option<i64>,
     /// The number of attempts to add.
-    pub(crate) charge: u32,
+    pub(crate) added_attempts: u32,
     /// If this delivery is the head of a crashed session's run: how many of its followers may have started too. Each of
     /// those then runs alone, which isolates a poison message.
     pub(crate) followers: i64,
@@ -49,9 +49,12 @@ impl RowToRelease {
                 let handler: HandlerId = HandlerId::stored(row.handler.clone());
                 let attempts: u32 = u32::try_from(row.attempts).unwrap_or(u32::MAX);
                 let error = row.last_error.as_deref();
-                row.charge = after_crash.charge(&handler, attempts, row.claims, error, held);
+                row.added_attempts =
+                    after_crash.added_attempts(&handler, attempts, row.claims, error, held);
                 let due_at = after_crash.due_at(&handler, attempts.saturating_add(1), now);
-                row.free_at = due_at.filter(|_| row.charge > 0).map(Timestamp::as_micros);
+                row.free_at = due_at
+                    .filter(|_| row.added_attempts > 0)
+                    .map(Timestamp::as_micros);
                 // Only a head on its first claim (`claims == 0`) can have followers that started. A head that was
                 // claimed before runs alone.
                 if row.claims == 0 && row.key.is_some() {
@@ -146,7 +149,7 @@ impl Sessions {
             Binds::with_capacity(1 + padded * BINDS_PER_ROW).with("now", now.as_micros());
         for row in rows {
             binds.push("rows.free_at", row.free_at);
-            binds.push("rows.charge", i64::from(row.charge));
+            binds.push("rows.added_attempts", i64::from(row.added_attempts));
             binds.push("rows.handler", row.handler.as_str());
             binds.push("rows.due_at", row.due_at);
             binds.push("rows.seq", row.position);

@@ -121,13 +121,13 @@ impl Sessions {
         now: Timestamp,
         position: CallPosition,
     ) -> Call {
-        let (text, free_at, charge, error) = match verdict {
+        let (text, free_at, counted, error) = match verdict {
             Verdict::Reschedule { due_at, error } => {
                 ("reschedule", Some(due_at), true, Some(error))
             }
             Verdict::Postpone { due_at, error } => ("reschedule", Some(due_at), false, Some(error)),
             Verdict::Release | Verdict::Join { .. } => ("reschedule", None, false, None),
-            Verdict::DeadLetter { error, charge } => ("dead_letter", None, *charge, Some(error)),
+            Verdict::DeadLetter { error, counted } => ("dead_letter", None, *counted, Some(error)),
         };
         let mut binds = Binds::default()
             .with("handler", row.handler)
@@ -138,7 +138,7 @@ impl Sessions {
         if !matches!(verdict, Verdict::DeadLetter { .. }) {
             binds.push("free_at", free_at.map(|at| at.as_micros()));
         }
-        binds.push("charge", i64::from(charge));
+        binds.push("added_attempts", i64::from(counted));
         binds.push("error", error.map(String::as_str));
         if let Verdict::DeadLetter { error, .. } = verdict {
             let handler = HandlerId::stored(row.handler.to_owned());
@@ -183,8 +183,8 @@ impl Sessions {
                 key: delivery.key.as_deref(),
             };
             let position = CallPosition::of(index, unreadable.len());
-            let (error, charge) = (error.to_json(), false);
-            self.settle_call(&row, &Verdict::DeadLetter { error, charge }, now, position)
+            let (error, counted) = (error.to_json(), false);
+            self.settle_call(&row, &Verdict::DeadLetter { error, counted }, now, position)
         });
         self.db
             .connections

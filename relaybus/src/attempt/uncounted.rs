@@ -60,9 +60,9 @@ struct Count {
 
 /// Counts consecutive database failures per delivery.
 #[derive(Debug, Default)]
-pub(crate) struct Uncharged(Mutex<HashMap<DeliveryId, Count>>);
+pub(crate) struct Uncounted(Mutex<HashMap<DeliveryId, Count>>);
 
-impl Uncharged {
+impl Uncounted {
     /// Records a failure at the monotonic time `now`. Returns the delay before a free retry, or `None` if the attempt
     /// counts toward the limit.
     pub(crate) fn wait(&self, lease: &Lease, fault: StoreFault, now: Duration) -> Option<Duration> {
@@ -123,24 +123,24 @@ mod tests {
 
     #[test]
     fn consecutive_store_faults_eventually_count_as_attempts() {
-        let uncharged = Uncharged::default();
+        let uncounted = Uncounted::default();
         for (fault, free) in [(StoreFault::Broken, 3), (StoreFault::Conflict, 10)] {
             for number in 1..=12 {
-                let wait = uncharged.wait(&lease(0), fault, Duration::from_secs(number));
+                let wait = uncounted.wait(&lease(0), fault, Duration::from_secs(number));
                 assert_eq!(
                     wait.is_some(),
                     number <= free,
                     "failure {number}, {fault:?}"
                 );
             }
-            uncharged.ended(&lease(0));
+            uncounted.ended(&lease(0));
         }
     }
 
     #[test]
     fn each_kind_of_store_fault_has_its_own_allowance_of_free_retries() {
-        let uncharged = Uncharged::default();
-        let wait = |fault| uncharged.wait(&lease(0), fault, Duration::ZERO).is_some();
+        let uncounted = Uncounted::default();
+        let wait = |fault| uncounted.wait(&lease(0), fault, Duration::ZERO).is_some();
         assert!((0..20).all(|_| wait(StoreFault::Unavailable)));
         assert!((0..FREE_CONFLICTS).all(|_| wait(StoreFault::Conflict)));
         assert!(
@@ -156,9 +156,9 @@ mod tests {
 
     #[test]
     fn an_unavailable_store_never_counts_as_an_attempt_and_backs_off() {
-        let uncharged = Uncharged::default();
+        let uncounted = Uncounted::default();
         let wait = || {
-            uncharged
+            uncounted
                 .wait(&lease(0), StoreFault::Unavailable, Duration::ZERO)
                 .unwrap()
                 .as_millis()
@@ -170,8 +170,8 @@ mod tests {
 
     #[test]
     fn a_full_tracker_counts_new_faults_as_attempts_until_old_entries_expire() {
-        let uncharged = Uncharged::default();
-        let wait = |number, fault, now| uncharged.wait(&lease(number), fault, now);
+        let uncounted = Uncounted::default();
+        let wait = |number, fault, now| uncounted.wait(&lease(number), fault, now);
         for number in 0..MAX_TRACKED {
             assert!(wait(number, StoreFault::Broken, Duration::ZERO).is_some());
         }
@@ -187,6 +187,6 @@ mod tests {
             wait(MAX_TRACKED, StoreFault::Broken, KEPT).is_some(),
             "the others are past"
         );
-        assert_eq!(lock(&uncharged.0).len(), 1);
+        assert_eq!(lock(&uncounted.0).len(), 1);
     }
 }
