@@ -90,7 +90,7 @@ pub async fn a_key_continues_when_the_clock_goes_back_during_its_handler<F: Stor
     let second = worker.claim_event("e2", at(3_600)).await;
     let sweep = |seconds: i64| {
         let mut request = jumped(at(seconds), at(3_600 + seconds));
-        request.renew = Some(request.steady.after(LEASE));
+        request.renew = Some(request.monotonic.after(LEASE));
         request
     };
     for seconds in (0..900).step_by(25) {
@@ -114,10 +114,10 @@ pub async fn a_key_continues_when_the_clock_goes_back_during_its_handler<F: Stor
     rig.close().await;
 }
 
-/// A turn at `now` by the wall clock and at `steady` by the one that only passes.
-fn jumped(now: Timestamp, steady: Timestamp) -> TurnRequest<'static> {
+/// A turn at `now` by the wall clock, and at the time `monotonic`.
+fn jumped(now: Timestamp, monotonic: Timestamp) -> TurnRequest<'static> {
     let mut request = TurnRequest::new(now);
-    request.steady = steady;
+    request.monotonic = monotonic;
     request.sweep = true;
     request
 }

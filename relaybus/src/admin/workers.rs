@@ -155,8 +155,8 @@ impl Admin {
     }
 
     pub(super) async fn sessions_at(&self, now: Timestamp) -> Result<Vec<Session>> {
-        let steady = Timestamp::EPOCH.after(self.clock.monotonic());
-        self.store().sessions(now, steady).await
+        let monotonic = Timestamp::EPOCH.after(self.clock.monotonic());
+        self.store().sessions(now, monotonic).await
     }
 
     pub(super) async fn workers_at(&self, now: Timestamp) -> Result<Vec<Worker>> {

@@ -115,8 +115,10 @@ impl Lifecycle {
             return Ok(most == Some(Remaining::Unseen));
         }
         let store = engine.store.admin();
-        let (now, steady) = (engine.time.now(), engine.clock.monotonic());
-        let sessions = store.sessions(now, Timestamp::EPOCH.after(steady)).await?;
+        let (now, monotonic) = (engine.time.now(), engine.clock.monotonic());
+        let sessions = store
+            .sessions(now, Timestamp::EPOCH.after(monotonic))
+            .await?;
         let margin = engine.time.now().since(now) + EXPIRY_MARGIN;
         let own = self.dispatchers.bus_sessions.beside(usize::MAX);
         let mut has_live_owners = HashMap::new();

@@ -147,8 +147,8 @@ impl Election {
         claims: &mut Claims,
     ) -> SessionList {
         let engine = self.cx.engine.clone();
-        let steady: Timestamp = Timestamp::EPOCH.after(engine.clock.monotonic());
-        let read = engine.store.admin().sessions(engine.time.now(), steady);
+        let monotonic: Timestamp = Timestamp::EPOCH.after(engine.clock.monotonic());
+        let read = engine.store.admin().sessions(engine.time.now(), monotonic);
         let sessions = match unless_stopping(phase, read).await {
             Some(Ok(all)) => Some(all),
             Some(Err(error)) => {

@@ -83,7 +83,7 @@ impl Session {
         let owner = session_owner(self.cx.engine.worker_id(), self.cx.engine.chance.bits());
         let mut request = SessionRequest::new(owner, ids(|_| true), options.lease, now)
             .after_crash(self.after_crash());
-        request.steady = Timestamp::EPOCH.after(sent);
+        request.monotonic = Timestamp::EPOCH.after(sent);
         request.scheduled = ids(HandlerSpec::is_scheduled);
         request.transactional = ids(|spec| spec.transactional);
         request.parking = ids(HandlerSpec::parks);

@@ -57,8 +57,8 @@ impl Engine {
         if !workers.is_empty() {
             // The report of a crashed worker outlasts its session.
             let now: Timestamp = self.time.now();
-            let steady = Timestamp::EPOCH.after(self.clock.monotonic());
-            let mut sessions: Vec<Session> = store.sessions(now, steady).await?;
+            let monotonic = Timestamp::EPOCH.after(self.clock.monotonic());
+            let mut sessions: Vec<Session> = store.sessions(now, monotonic).await?;
             sessions.retain(|session| session.expires_at > now);
             workers.retain(|worker| {
                 sessions

@@ -30,7 +30,7 @@ impl State {
             self.queues[queue].due.keep_by_queue();
         }
         self.last_session += 1;
-        let expires_at = request.steady.after(request.lease);
+        let expires_at = request.monotonic.after(request.lease);
         let row = SessionRow {
             owner: request.owner.clone(),
             handlers: request.handlers.clone(),
@@ -90,11 +90,11 @@ impl State {
 
     /// Takes over every other session that expired. Returns how many.
     ///
-    /// No skew margin: every session of this store is judged by the steady time of one process.
+    /// No skew margin: every session of this store is judged by the monotonic time of one process.
     pub(super) fn take_over_expired(&mut self, own: i64, request: &TurnRequest<'_>) -> usize {
         let expired = |(&id, row): (&i64, &SessionRow)| {
             let lives = id == own || request.living.contains(&row.owner);
-            (!lives && row.expires_at <= request.steady).then_some(id)
+            (!lives && row.expires_at <= request.monotonic).then_some(id)
         };
         let victims: Vec<i64> = self.sessions.iter().filter_map(expired).collect();
         let after_crash: AfterCrash = self.sessions[&own].after_crash.clone();

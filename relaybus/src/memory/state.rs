@@ -258,7 +258,7 @@ pub(super) struct SessionRow {
     pub(super) scheduled: Vec<HandlerId>,
     /// For an operator who ends it: no other session is there to be asked.
     pub(super) after_crash: AfterCrash,
-    /// In steady time.
+    /// In monotonic time.
     pub(super) expires_at: Timestamp,
     /// The time of its last turn.
     pub(super) seen: Timestamp,

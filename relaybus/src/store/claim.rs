@@ -24,8 +24,7 @@ pub struct TurnRequest<'a> {
     /// The wall-clock time of the request, which decides which deliveries are due. This clock may jump.
     pub now: Timestamp,
     /// The monotonic time of the request, which is used to measure leases.
-    #[doc(alias = "monotonic")]
-    pub steady: Timestamp,
+    pub monotonic: Timestamp,
     /// The deliveries to complete, because their handlers succeeded.
     pub completed: &'a [Completed],
     /// The leases of claimed deliveries that need no further write, because each was already completed in its handler's
@@ -64,7 +63,7 @@ impl<'a> TurnRequest<'a> {
     pub fn new(now: Timestamp) -> Self {
         Self {
             now,
-            steady: now,
+            monotonic: now,
             completed: &[],
             finished: &[],
             renew: None,
@@ -214,7 +213,7 @@ pub struct Turn {
     /// If `true`, the dispatcher should claim again once one of its deliveries has finished. This applies even if the
     /// `more` field is `false`, because deliveries may still be due.
     pub full: bool,
-    /// Whether the store has renewed the lease for its full length, counted from [`TurnRequest::steady`], although the
+    /// Whether the store has renewed the lease for its full length, counted from [`TurnRequest::monotonic`], although the
     /// request did not ask for that.
     pub renewed: bool,
     /// The number of lanes that the store accessed while claiming deliveries. A lane is a hash partition of the

@@ -44,8 +44,8 @@ pub struct SessionRequest {
     /// A warning signal from the store to the dispatcher. The store raises it when other workers may consider the
     /// dispatcher dead and take over its deliveries, even though its lease has not expired yet.
     pub alarm: LeaseAlarm,
-    /// The monotonic time at which the session is opened. See [`TurnRequest::steady`](super::TurnRequest::steady).
-    pub steady: Timestamp,
+    /// The monotonic time at which the session is opened. See [`TurnRequest::monotonic`](super::TurnRequest::monotonic).
+    pub monotonic: Timestamp,
     /// The retry delay for deliveries that this session takes over from a crashed worker. By default there is no
     /// delay.
     pub after_crash: AfterCrash,
@@ -93,7 +93,7 @@ impl SessionRequest {
             handlers,
             lease,
             now,
-            steady: now,
+            monotonic: now,
             alarm: LeaseAlarm::default(),
             after_crash: AfterCrash::default(),
             siblings: 0,

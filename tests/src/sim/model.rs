@@ -177,14 +177,14 @@ impl Model {
             .insert(name.clone(), Delivery::new(key, order, self.step));
     }
 
-    /// Records the takeover of every other session whose lease has expired by the monotonic time `steady`. Counts an
+    /// Records the takeover of every other session whose lease has expired by the time `monotonic`. Counts an
     /// attempt for deliveries that may have started.
-    pub(crate) fn took_over(&mut self, own: usize, slot: usize, steady: Timestamp) {
+    pub(crate) fn took_over(&mut self, own: usize, slot: usize, monotonic: Timestamp) {
         self.step += 1;
         let expired: Vec<usize> = (0..self.sessions.len())
             .filter(|&session| {
                 let row = &self.sessions[session];
-                session != own && row.ended.is_none() && row.expires_at <= steady
+                session != own && row.ended.is_none() && row.expires_at <= monotonic
             })
             .collect();
         for session in expired {

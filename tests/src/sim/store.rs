@@ -118,7 +118,7 @@ impl Link {
             Mutation::StealEarly if request.sweep => {
                 // Sweep with a time in the future, so that live leases appear expired.
                 let mut early = TurnRequest::new(request.now);
-                early.steady = request.steady.after(std::time::Duration::from_secs(60));
+                early.monotonic = request.monotonic.after(std::time::Duration::from_secs(60));
                 early.sweep = true;
                 session.inner.turn(&early).await?;
             }
@@ -194,7 +194,7 @@ impl Link {
             self.say(format_args!("takes over {} sessions", turn.taken_over));
             process
                 .world
-                .model(|model| model.took_over(number, process.slot, request.steady));
+                .model(|model| model.took_over(number, process.slot, request.monotonic));
         }
         for run in &turn.runs {
             let names: Vec<String> = run
@@ -473,7 +473,7 @@ impl Outbox for Link {
             let inner = self.inner.parts().outbox.open_session(&request).await?;
             let process = self.process.name.clone();
             let number = self.process.world.model(|model| {
-                let expires_at = request.steady.after(request.lease);
+                let expires_at = request.monotonic.after(request.lease);
                 model.sessions.push(Session {
                     process,
                     expires_at,

@@ -170,7 +170,7 @@ impl AdminStore for Operator {
         fn events(search: EventSearch<'a>, limit: usize) -> Page<StoredEvent> = Self::read_events;
         fn ids_of_key(key: &'a OrderingKey, after: Option<&'a str>)
             -> Page<EventId> = Self::read_ids_of_key;
-        fn sessions(now: Timestamp, steady: Timestamp) -> Vec<Session> = Self::read_sessions;
+        fn sessions(now: Timestamp, monotonic: Timestamp) -> Vec<Session> = Self::read_sessions;
         fn pauses() -> Vec<Pause> = Self::read_pauses;
         fn rate_limits() -> Vec<RateLimit> = Self::read_rate_limits;
         fn database_problems(now: Timestamp) -> Vec<DatabaseProblem> = Self::read_problems;

@@ -34,7 +34,7 @@ impl Operator {
     pub(super) async fn read_sessions(
         &self,
         now: Timestamp,
-        steady: Timestamp,
+        monotonic: Timestamp,
     ) -> Result<Vec<Session>> {
         let fields =
             doc! { "x": 1, "ls": 1, "ck": 1, "hs": 1, "millis": { "$subtract": ["$$NOW", "$r"] } };
@@ -45,7 +45,7 @@ impl Operator {
                 lease, handlers, ..
             } = SessionDocument::read(&document);
             let left = if lease.clock == own_clock() {
-                lease.expires_at.saturating_sub(steady.as_micros())
+                lease.expires_at.saturating_sub(monotonic.as_micros())
             } else {
                 // The session's expiry was measured on the monotonic clock of another machine or process, which cannot
                 // be compared with this one. So estimate the remaining lease from the server time that has passed since

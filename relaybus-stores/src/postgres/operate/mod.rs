@@ -149,7 +149,7 @@ impl AdminStore for Operator {
         fn events(search: EventSearch<'a>, limit: usize) -> Page<StoredEvent> = events::search;
         fn ids_of_key(key: &'a OrderingKey, after: Option<&'a str>)
             -> Page<EventId> = events::ids_of_key;
-        fn sessions(now: Timestamp, steady: Timestamp) -> Vec<Session> = sessions::list;
+        fn sessions(now: Timestamp, monotonic: Timestamp) -> Vec<Session> = sessions::list;
         fn pauses() -> Vec<Pause> = pauses::list;
         fn rate_limits() -> Vec<RateLimit> = pauses::rate_limits;
         fn database_problems(now: Timestamp) -> Vec<DatabaseProblem> = database_problems::list;

@@ -15,9 +15,9 @@ use crate::postgres::encoding::decode;
 pub(super) async fn list(
     store: &Operator,
     now: Timestamp,
-    steady: Timestamp,
+    monotonic: Timestamp,
 ) -> Result<Vec<Session>> {
-    let ahead = now.as_micros().saturating_sub(steady.as_micros());
+    let ahead = now.as_micros().saturating_sub(monotonic.as_micros());
     let query = store.query(
         "list sessions",
         &store.db.sql.open_sessions,

@@ -139,7 +139,7 @@ impl AdminStore for Operator {
         fn events(search: EventSearch<'a>, limit: usize) -> Page<StoredEvent> = events::events;
         fn ids_of_key(key: &'a OrderingKey, after: Option<&'a str>)
             -> Page<EventId> = events::ids_of_key;
-        fn sessions(now: Timestamp, steady: Timestamp) -> Vec<Session> = sessions::sessions;
+        fn sessions(now: Timestamp, monotonic: Timestamp) -> Vec<Session> = sessions::sessions;
         fn pauses() -> Vec<Pause> = pauses::pauses;
         fn rate_limits() -> Vec<RateLimit> = Self::list_rate_limits;
         fn database_problems(now: Timestamp) -> Vec<DatabaseProblem> = database_problems::large_log;

@@ -12,13 +12,13 @@ use crate::sqlite::encoding::args::Binds;
 pub(super) async fn sessions(
     store: &Operator,
     now: Timestamp,
-    steady: Timestamp,
+    monotonic: Timestamp,
 ) -> Result<Vec<Session>> {
     let binds = Binds::default().with("clock", crate::machine::clock_name().unwrap_or_default());
     let session = |row: &SqliteRow| {
         let name: &str = row.try_get("owner")?;
         let expires_at: i64 = row.try_get("expires_at")?;
-        let left = expires_at.saturating_sub(steady.as_micros());
+        let left = expires_at.saturating_sub(monotonic.as_micros());
         // Apply the same rules as a worker. If the session uses this process's monotonic clock, its lease ends early
         // only if its process is certainly dead. An expiry from another clock cannot be compared with this clock, so
         // such a session counts as ended unless its liveness lock is held.

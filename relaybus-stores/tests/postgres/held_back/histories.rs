@@ -273,7 +273,7 @@ impl History {
     /// The monotonic time is frozen, so that no lease expires.
     fn request(&self) -> TurnRequest<'static> {
         let mut request: TurnRequest<'_> = TurnRequest::new(self.now());
-        request.steady = at(0);
+        request.monotonic = at(0);
         request
     }
 

@@ -187,7 +187,7 @@ impl Interceptor for WithoutClock {
     }
 }
 
-/// The suite's steady time is its wall time.
+/// The suite's monotonic time is its wall time.
 struct Standing(Timestamp);
 
 impl Clock for Standing {

@@ -227,8 +227,8 @@ impl AdminStore for Mutant {
         self.inner.parts().admin.events(search, limit)
     }
 
-    fn sessions(&self, now: Timestamp, steady: Timestamp) -> Answer<'_, Vec<Session>> {
-        self.inner.parts().admin.sessions(now, steady)
+    fn sessions(&self, now: Timestamp, monotonic: Timestamp) -> Answer<'_, Vec<Session>> {
+        self.inner.parts().admin.sessions(now, monotonic)
     }
 
     fn pauses(&self) -> Answer<'_, Vec<Pause>> {

@@ -116,7 +116,7 @@ impl Mutant {
             _ => false,
         };
         if self.is(Fault::MeasuresLeasesByTheWallClock) {
-            request.steady = now;
+            request.monotonic = now;
         }
         if self.is(Fault::IgnoresRenewals) {
             request.renew = None;

@@ -110,14 +110,14 @@ impl AdminStore for MemoryParts {
         self.answer(move |state| state.ids_of_key(key, after))
     }
 
-    fn sessions(&self, now: Timestamp, steady: Timestamp) -> Answer<'_, Vec<Session>> {
+    fn sessions(&self, now: Timestamp, monotonic: Timestamp) -> Answer<'_, Vec<Session>> {
         self.answer(move |state| {
             let sessions = state.sessions.values().map(|row| Session {
                 owner: row.owner.clone(),
                 handlers: row.handlers.clone(),
                 expires_at: now
-                    .after(row.expires_at.since(steady))
-                    .before(steady.since(row.expires_at)),
+                    .after(row.expires_at.since(monotonic))
+                    .before(monotonic.since(row.expires_at)),
             });
             Ok(sessions.collect())
         })

@@ -213,7 +213,7 @@ impl<I: Interceptor> AdminStore for Through<I> {
         fn events(search: EventSearch<'a>, limit: usize) -> Page<StoredEvent>;
         fn has_timers() -> bool;
         fn ids_of_key(key: &'a OrderingKey, after: Option<&'a str>) -> Page<EventId>;
-        fn sessions(now: Timestamp, steady: Timestamp) -> Vec<Session>;
+        fn sessions(now: Timestamp, monotonic: Timestamp) -> Vec<Session>;
         fn pauses() -> Vec<Pause>;
         fn rate_limits() -> Vec<RateLimit>;
         fn database_problems(now: Timestamp) -> Vec<DatabaseProblem>;

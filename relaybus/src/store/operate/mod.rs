@@ -204,8 +204,8 @@ pub trait AdminStore: Send + Sync {
     }
 
     /// Returns the sessions (dispatcher registrations) that have been neither closed nor taken over by another worker.
-    /// `steady` is the current monotonic time, for stores that use it to measure leases.
-    fn sessions(&self, now: Timestamp, steady: Timestamp) -> Answer<'_, Vec<Session>>;
+    /// `monotonic` is the current monotonic time, for stores that use it to measure leases.
+    fn sessions(&self, now: Timestamp, monotonic: Timestamp) -> Answer<'_, Vec<Session>>;
 
     /// Returns all active pauses.
     fn pauses(&self) -> Answer<'_, Vec<Pause>>;

@@ -150,14 +150,14 @@ pub(crate) async fn crash_with_everything(
 ) -> usize {
     let handler = HandlerId::new(handler).unwrap();
     // The monotonic clock starts at the beginning of the test's virtual time.
-    let steady = Timestamp::EPOCH.after(now.since(start_time()));
+    let monotonic = Timestamp::EPOCH.after(now.since(start_time()));
     let mut request = SessionRequest::new("doomed", vec![handler.clone()], secs(30), now);
-    request.steady = steady;
+    request.monotonic = monotonic;
     let mut session = store.parts().outbox.open_session(&request).await.unwrap();
     let slots = [HandlerSlots::new(handler, 10)];
     let mut turn = TurnRequest::new(now).claiming(ClaimRequest::new(&slots, 10, 20));
     turn.sweep = true;
-    turn.steady = steady;
+    turn.monotonic = monotonic;
     let turn = session.turn(&turn).await.unwrap();
     turn.runs.iter().map(|run| run.deliveries.len()).sum()
 }

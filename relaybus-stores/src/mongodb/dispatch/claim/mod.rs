@@ -122,10 +122,10 @@ impl Sessions {
             && request.finished.is_empty()
             && !sweeps;
         let heartbeat = session.heartbeat.as_ref();
-        let beats: bool = sweeps && heartbeat.is_some_and(|beat| beat.is_due(request.steady));
+        let beats: bool = sweeps && heartbeat.is_some_and(|beat| beat.is_due(request.monotonic));
         let renew: Option<Timestamp> = request
             .renew
-            .or(beats.then(|| request.steady.after(session.request.lease)));
+            .or(beats.then(|| request.monotonic.after(session.request.lease)));
         // `has_renewed` means that the previous cycle failed, and that `turn` has therefore already renewed the lease
         // at the start of this cycle. Avoid a second write that would only renew it again: the failure may have been
         // the election of a new primary, after which writes are slow.
@@ -135,7 +135,7 @@ impl Sessions {
                 .await?;
         }
         if let (Some(heartbeat), Some(_)) = (&mut session.heartbeat, renew) {
-            heartbeat.sent(request.steady);
+            heartbeat.sent(request.monotonic);
             turn.renewed = request.renew.is_none();
         }
         let leases = held.iter().flat_map(|run| &run.leases);
@@ -189,7 +189,7 @@ impl Sessions {
             .position(|one| one.lease.owner == session.owner);
         others.swap_remove(own.ok_or(Error::SessionLost)?);
         turn.store_time = scanned.server_time;
-        let read_at: Timestamp = request.steady.after(elapsed_since(began));
+        let read_at: Timestamp = request.monotonic.after(elapsed_since(began));
         turn.taken_over = self.take_over(session, others, request, read_at).await;
         let took = self
             .rebalance(session, others, request, &mut turn.look_again)
@@ -250,12 +250,12 @@ impl Sessions {
 /// jump or an interrupted cycle. Returns whether this cycle must sweep.
 fn prepare(session: &mut MongoSession, request: &TurnRequest<'_>, has_stream: bool) -> bool {
     let was_interrupted = std::mem::replace(&mut session.was_interrupted, true);
-    let soon = request.steady.after(session.request.lease / 3);
+    let soon = request.monotonic.after(session.request.lease / 3);
     if was_interrupted && soon >= session.expires_at {
         session.takeover_backoff = Some(soon.after(session.timeout()));
     }
     if let (true, Some(heartbeat)) = (was_interrupted, &mut session.heartbeat) {
-        heartbeat.record_failure(request.steady);
+        heartbeat.record_failure(request.monotonic);
     }
     let went_back = session.clock.last > request.now.after(JUMP_TOLERANCE);
     session.clock.observe(request.now);

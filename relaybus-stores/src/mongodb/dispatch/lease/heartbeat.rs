@@ -59,10 +59,10 @@ impl Heartbeat {
             // A command that hangs during an outage times out after a third of the lease. Waiting twice that long gives
             // the other sessions time to notice the timeout and to send a new heartbeat.
             takeover_backoff: request.lease / 3 * 2,
-            takeovers_resume_at: request.steady,
+            takeovers_resume_at: request.monotonic,
             probation_ends: None,
-            swept_at: request.steady,
-            sent_at: request.steady,
+            swept_at: request.monotonic,
+            sent_at: request.monotonic,
             has_peers: false,
             seen: HashMap::new(),
         })

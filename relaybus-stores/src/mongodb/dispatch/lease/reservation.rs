@@ -110,7 +110,7 @@ impl Sessions {
     ) -> Result<Turn> {
         let renewed: Timestamp = request.renew.unwrap_or(session.expires_at);
         let expires_at: Timestamp = renewed.max(session.expires_at);
-        let lease_ends: Timestamp = request.now.after(expires_at.since(request.steady));
+        let lease_ends: Timestamp = request.now.after(expires_at.since(request.monotonic));
         let due: Timestamp = lease_ends.after(self.db.options.takeover_margin);
         let mut changes: Vec<(Document, Document)> = Vec::new();
         for run in session.runs() {
@@ -125,7 +125,7 @@ impl Sessions {
         }
         let sent: usize = changes.len();
         let matched: usize = self.commands(session, FINISHING).update(changes).await?;
-        let is_late: bool = request.steady.after(elapsed_since(began)) >= session.expires_at;
+        let is_late: bool = request.monotonic.after(elapsed_since(began)) >= session.expires_at;
         // The session is lost if a reservation could not be extended (`matched < sent`), if the response came after the
         // lease had expired (`is_late`), or if no reservation is left (`sent == 0`). In the last case, a cycle that has
         // completions first returns their results, and the next cycle reports the loss.

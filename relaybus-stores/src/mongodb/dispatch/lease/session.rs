@@ -146,7 +146,7 @@ impl MongoSession {
             heartbeat: None,
             epoch: epoch_of(&request.owner),
             request: request.clone(),
-            expires_at: request.steady.after(request.lease),
+            expires_at: request.monotonic.after(request.lease),
             takeover_backoff: None,
             handlers: request
                 .handlers

@@ -68,7 +68,7 @@ impl Sessions {
         read_at: Timestamp,
     ) -> usize {
         let dead: Vec<DeadSession> = self.find_dead(session, others, request, read_at);
-        if session.takeover_backoff > Some(request.steady) {
+        if session.takeover_backoff > Some(request.monotonic) {
             return 0;
         }
         let mut taken = 0;
@@ -112,14 +112,14 @@ impl Sessions {
             lock(&self.lease_observations),
         );
         let ended: Vec<PeerLease> =
-            lease_observations.observe(&leases, own_clock(), request.steady.as_micros(), margin);
+            lease_observations.observe(&leases, own_clock(), request.monotonic.as_micros(), margin);
         let mut peers: Vec<&SessionDocument> = others
             .iter()
             .filter(|other| !request.living.contains(&other.lease.owner))
             .collect();
         peers.sort_by_key(|peer| peer.lease.expires_at);
         if let Some(heartbeat) = &mut session.heartbeat {
-            heartbeat.observe_peers(&peers, request.steady, read_at);
+            heartbeat.observe_peers(&peers, request.monotonic, read_at);
             session.document.is_dirty |= heartbeat.passes_probation();
         }
         let dead = |peer: &SessionDocument| {
@@ -138,7 +138,7 @@ impl Sessions {
                 let ends =
                     Timestamp::from_micros(lease_observations.expiry_of(&peer.lease, own_clock()))
                         .after(margin);
-                takeover.lease_ends = Some(request.now.after(ends.since(request.steady)));
+                takeover.lease_ends = Some(request.now.after(ends.since(request.monotonic)));
             }
             Some(DeadSession {
                 owner,

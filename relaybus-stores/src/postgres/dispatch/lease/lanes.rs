@@ -79,7 +79,7 @@ impl Sessions {
             self.write_status(session, session.lanes.wants).await?;
         }
         let (tables, reports, missing) = self
-            .read_lanes(session, request.now, request.steady)
+            .read_lanes(session, request.now, request.monotonic)
             .await?;
         session.lanes.uncertain = false;
         let (mut moves, mut full, mut wants) = (Vec::new(), Vec::new(), false);
@@ -152,7 +152,7 @@ impl Sessions {
         &self,
         session: &mut PostgresSession,
         now: Timestamp,
-        steady: Timestamp,
+        monotonic: Timestamp,
     ) -> Result<(Vec<LaneOwners>, Vec<Report>, Vec<i64>)> {
         let failed = |error| store_error(SHARING, error);
         let expired = &session.takeover.expired;
@@ -188,15 +188,15 @@ impl Sessions {
         let hidden: bool = first.try_get("open_hidden").map_err(failed)?;
         let age: Option<f64> = first.try_get("open_age").map_err(failed)?;
         let open_for = Duration::try_from_secs_f64(age.unwrap_or(0.0)).unwrap_or_default();
-        session.takeover.expired = self.expired_of(&others, steady);
+        session.takeover.expired = self.expired_of(&others, monotonic);
         session.scanner.look_back_to(now, open_for, hidden);
         Ok((tables, reports, first.try_get("silent").map_err(failed)?))
     }
 
     /// Returns the sessions among `others` whose lease has expired.
-    pub(crate) fn expired_of(&self, others: &[PeerLease], steady: Timestamp) -> Vec<PeerLease> {
+    pub(crate) fn expired_of(&self, others: &[PeerLease], monotonic: Timestamp) -> Vec<PeerLease> {
         let (clock, margin) = (clock_number().into(), self.db.options.margin);
-        lock(&self.lease_observations).observe(others, clock, steady.as_micros(), margin)
+        lock(&self.lease_observations).observe(others, clock, monotonic.as_micros(), margin)
     }
 
     async fn move_lanes(&self, session: &mut PostgresSession, mut moves: Vec<Move>) -> Result<()> {

@@ -92,7 +92,7 @@ impl Sessions {
         self.db.wakeups.liveness_lock().opened();
         // Acquire free lanes immediately. If this fails, the first dispatch cycle tries again.
         let mut first_turn: TurnRequest<'_> = TurnRequest::new(request.now);
-        first_turn.steady = request.steady;
+        first_turn.monotonic = request.monotonic;
         session.lanes.uncertain = self.share_lanes(&mut session, &first_turn).await.is_err();
         // Check whether the clock jumped back before this session opened. Ignore an error: returning it would drop the
         // session, which would keep its lanes until its lease expires.
@@ -137,16 +137,16 @@ impl Sessions {
     ) -> Result<()> {
         let failed = |error| store_error(OPENING, error);
         let ids: Vec<i16> = report::list(session);
-        let (now, steady) = (request.now, request.steady);
+        let (now, monotonic) = (request.now, request.monotonic);
         // Leases are measured in monotonic time. This offset keeps the stored expiry close to the server's wall-clock
         // time, for operators and for workers of older releases, which compare the expiry with that clock.
-        session.row.clock_offset = now.as_micros().saturating_sub(steady.as_micros());
+        session.row.clock_offset = now.as_micros().saturating_sub(monotonic.as_micros());
         let lease_millis = i32::try_from(request.lease.as_millis()).unwrap_or(i32::MAX);
         for _ in 0..NUMBER_ATTEMPTS {
             session.row.lock = self.db.wakeups.liveness_lock().identity();
             let binds = session
                 .binds()
-                .bind("expiry", session.row.expiry(steady.after(request.lease)))
+                .bind("expiry", session.row.expiry(monotonic.after(request.lease)))
                 .bind("handlers", ids.as_slice())
                 .bind("life", session.row.lock.map(|lock| lock.key))
                 .bind("clock", clock_number())
@@ -173,7 +173,7 @@ impl Sessions {
                     .first()
                     .map_or(Ok(Vec::new()), |row| others_of(row, 0))
                     .map_err(failed)?;
-                session.takeover.expired = self.expired_of(&others, request.steady);
+                session.takeover.expired = self.expired_of(&others, request.monotonic);
             }
             if free == 0 && self.take_over_dead(session, request.now).await == 0 {
                 return Err(Error::store_retryable(

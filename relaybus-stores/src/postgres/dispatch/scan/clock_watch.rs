@@ -39,11 +39,11 @@ impl ClockWatch {
         let seen = self.last.replace(turn.now).max(self.newest.take());
         let went_back = seen.filter(|seen| *seen > turn.now);
         if let Some(latest) = went_back {
-            let until = turn.steady.after(RECHECK_PERIOD);
+            let until = turn.monotonic.after(RECHECK_PERIOD);
             self.recheck = Some((until, latest.after(SINCE_THE_LAST_TURN)));
         }
         let (until, latest) = self.recheck?;
-        if until < turn.steady || latest < turn.now {
+        if until < turn.monotonic || latest < turn.now {
             self.recheck = None;
             return None;
         }

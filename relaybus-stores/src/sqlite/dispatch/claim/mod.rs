@@ -68,7 +68,9 @@ impl Sessions {
         let began = instant();
         self.untrack(request.finished);
         let slow_writes = self.db.connections.counters().note_blocked();
-        session.takeover.note_blocked(slow_writes, request.steady);
+        session
+            .takeover
+            .note_blocked(slow_writes, request.monotonic);
         if session.in_flight_uncertain {
             self.release_untracked(session, request.now).await?;
         }

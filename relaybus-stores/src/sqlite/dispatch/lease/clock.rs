@@ -106,7 +106,7 @@ impl Sessions {
             .map_or(previous.last, |newest| newest.max(previous.last));
         let rechecks = previous
             .recheck_until
-            .is_some_and(|until| request.steady < until);
+            .is_some_and(|until| request.monotonic < until);
         let went_back = latest > soon;
         if !previous.has_swept || went_back || rechecks {
             let binds = |from: Timestamp| {
@@ -120,7 +120,7 @@ impl Sessions {
             let late = (self.db.connections).read_as(&self.db.sql.fixed.late, binds(soon));
             let (is_late, has_late_followers): (bool, bool) = late.await?.pop().unwrap_or_default();
             if went_back || is_late || has_late_followers {
-                clock.recheck_until = Some(request.steady.after(RECHECK_PERIOD));
+                clock.recheck_until = Some(request.monotonic.after(RECHECK_PERIOD));
             }
             if is_late {
                 let text = &self.db.sql.fixed.bring_forward;

@@ -94,7 +94,7 @@ use session::{LastClaim, SqliteSession, TakeoverDelays};
 
 impl Sessions {
     pub(crate) async fn open_session(&self, request: &SessionRequest) -> Result<SqliteSession> {
-        let expires_at = request.steady.after(request.lease).as_micros().max(0);
+        let expires_at = request.monotonic.after(request.lease).as_micros().max(0);
         let clock = crate::machine::clock_name().unwrap_or_default();
         let ended = self.sessions_of_previous_clock(clock).await?;
         let lock = self.liveness_locks.acquire(&request.owner);

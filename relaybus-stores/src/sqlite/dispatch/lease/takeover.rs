@@ -119,7 +119,7 @@ impl Sessions {
     ) -> Result<()> {
         let has_changed: bool = version != session.schema_version;
         if has_changed {
-            session.takeover.grace.start(request.steady);
+            session.takeover.grace.start(request.monotonic);
         }
         if has_changed || session.had_unmatched_write {
             self.release_untracked(session, request.now).await?;
@@ -182,17 +182,17 @@ impl Sessions {
         session: &mut SqliteSession,
     ) -> Result<Option<DeadSession>, sqlx::Error> {
         let TakeoverDelays { overdue, grace } = &mut session.takeover;
-        let limit = request.steady.before(TAKEOVER_MARGIN).as_micros();
+        let limit = request.monotonic.before(TAKEOVER_MARGIN).as_micros();
         overdue.retain(|id| others.iter().any(|row| row.try_get(0).ok() == Some(id)));
         for row in others {
             let (id, owner, expires_at): (i64, String, i64) = FromRow::from_row(row)?;
             let is_fenced = expires_at < 0;
             let may_be_late = || {
-                (grace.covers(request.steady) && self.liveness_locks.may_be_alive(&owner))
+                (grace.covers(request.monotonic) && self.liveness_locks.may_be_alive(&owner))
                     || (!IS_LINUX && self.liveness_locks.is_alive_elsewhere(&owner))
             };
             let has_expired = expires_at < limit
-                && (!may_be_late() || overdue.is_frozen(id, expires_at, request.steady));
+                && (!may_be_late() || overdue.is_frozen(id, expires_at, request.monotonic));
             // `request.living` names the dispatchers that the caller knows to be alive, so their sessions are spared. A
             // fenced session (marked as ended) is taken over even then, because an operator can end the session of a
             // running dispatcher.
