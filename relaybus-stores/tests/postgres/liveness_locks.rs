@@ -172,7 +172,7 @@ async fn a_sweep_locks_the_handler_rows_of_dead_sessions_in_order() {
 #[tokio::test]
 async fn a_session_keeps_its_deliveries_across_a_brief_disconnect() {
     for _ in 0..5 {
-        if is_halted_and_goes_on().await {
+        if is_suspended_and_goes_on().await {
             return;
         }
     }
@@ -180,10 +180,10 @@ async fn a_session_keeps_its_deliveries_across_a_brief_disconnect() {
 }
 
 /// Returns `false` if the test took longer than the grace period before a takeover.
-async fn is_halted_and_goes_on() -> bool {
+async fn is_suspended_and_goes_on() -> bool {
     let schema = Schema::new();
-    let (mut halted, mut worker, held) = two_workers(&schema, 40).await;
-    let owner = halted.owner.clone();
+    let (mut suspended, mut worker, held) = two_workers(&schema, 40).await;
+    let owner = suspended.owner.clone();
     let kill = format!(
         "SELECT pg_terminate_backend(l.pid) FROM pg_locks l JOIN {}.relaybus_sessions s ON s.life = (l.classid::bigint << 32) | l.objid::bigint \
          WHERE l.locktype = 'advisory' AND l.objsubid = 1 AND s.owner = $1",
@@ -209,9 +209,9 @@ async fn is_halted_and_goes_on() -> bool {
         .iter()
         .map(|one| Completed::new(one.lease.clone(), RunPart::Last))
         .collect();
-    let mut answer = halted.turn(&done, 5, 1, at(1)).await;
+    let mut answer = suspended.turn(&done, 5, 1, at(1)).await;
     if matches!(&answer, Err(error) if error.is_retryable()) {
-        answer = halted.turn(&done, 5, 1, at(1)).await;
+        answer = suspended.turn(&done, 5, 1, at(1)).await;
     }
     if began.elapsed() > Duration::from_millis(1_400) {
         return false;
@@ -243,12 +243,12 @@ async fn is_halted_and_goes_on() -> bool {
     assert_eq!(taken, 0, "it has told that it lives");
     for one in &held[1..] {
         assert_eq!(
-            halted.complete(one, at(1)).await,
+            suspended.complete(one, at(1)).await,
             Settled::Applied,
             "what it held is its own"
         );
     }
-    halted.close(at(1)).await;
+    suspended.close(at(1)).await;
     worker.close(at(1)).await;
     true
 }

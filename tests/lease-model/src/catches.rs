@@ -5,14 +5,14 @@ use crate::configurations::{A, AB, B, requeued};
 use crate::mutant::Mutant;
 use crate::mutant::Mutant::{
     BusyKeys, CompletionWithoutClaims, ConnectionEndsDeadline, DirtyForgotten, DoubtIsSuccess,
-    FollowersKept, FreeLeftAlone, FullForEver, FullKeepsLanes, HaltFreesBusy, HaltWithoutNumber,
-    HaltedKeepsMask, HandBackAnyByte, HandBackBusy, HandBackDirty, LanesWithoutOwnRow,
-    LeaseByServersClock, LeaveBusy, LeaveKeepsLanes, MarksIgnoreReturned, MaskKept,
-    MovedForgetsDone, MovedIsLost, NoGrace, NoLocalDeadline, NoReread, NoShortDeadline,
-    NoTurnNumber, NumberByLanes, OrphansForgotten, RenameNotLearned, RenewalBeforeLoss, RereadOnce,
-    RestartEndsPassedDeadline, RunsOfReturned, SameOwner, SessionByNumber, SettleKeepsInFlight,
-    ShareAmongAll, ShareRoundedDown, SignOfAnyStart, SilenceNotTested, StartWhenWritten,
-    StrictGoesOn, TakeUnknown, TakeoverBeyondLanes, TakeoverCountsAll, TakeoverFencesKnown,
+    FollowersKept, FreeLeftAlone, FullForEver, FullKeepsLanes, HandBackAnyByte, HandBackBusy,
+    HandBackDirty, LanesWithoutOwnRow, LeaseByServersClock, LeaveBusy, LeaveKeepsLanes,
+    MarksIgnoreReturned, MaskKept, MovedForgetsDone, MovedIsLost, NoGrace, NoLocalDeadline,
+    NoReread, NoShortDeadline, NoTurnNumber, NumberByLanes, OrphansForgotten, RenameNotLearned,
+    RenewalBeforeLoss, RereadOnce, RestartEndsPassedDeadline, RunsOfReturned, SameOwner,
+    SessionByNumber, SettleKeepsInFlight, ShareAmongAll, ShareRoundedDown, SignOfAnyStart,
+    SilenceNotTested, StartWhenWritten, StrictGoesOn, SuspendFreesBusy, SuspendWithoutNumber,
+    SuspendedKeepsMask, TakeUnknown, TakeoverBeyondLanes, TakeoverCountsAll, TakeoverFencesKnown,
     TakeoverKeepsRow, TakeoverLeavesBytes, TakeoverNeedsLanes, TakeoverNeedsSession,
     TakeoverOfRenewed, TakeoverPartial, TakeoverPastLocks, TakeoverReadsBeforeLock,
     TakeoverWithoutBump, TakeoverWithoutCount, TurnBeforeSettled, TurnWithoutRow, UnnumberedReread,
@@ -186,9 +186,9 @@ fn signs() -> Vec<Catch> {
         catch(&[ConnectionEndsDeadline], unkeyed(&[A, A], "d")),
         catch(&[RenewalBeforeLoss], unkeyed(&[A, A], "dd")),
         catch(&[RestartEndsPassedDeadline], unkeyed(&[A, A], "ds")),
-        catch(&[HaltWithoutNumber], unkeyed(&[A, A], "d")),
-        catch(&[HaltFreesBusy], unkeyed(&[A, A], "d")),
-        catch(&[HaltedKeepsMask], unkeyed(&[A, A], "d")),
+        catch(&[SuspendWithoutNumber], unkeyed(&[A, A], "d")),
+        catch(&[SuspendFreesBusy], unkeyed(&[A, A], "d")),
+        catch(&[SuspendedKeepsMask], unkeyed(&[A, A], "d")),
     ]
 }
 

@@ -1,7 +1,7 @@
 //! Liveness locks, which the code calls *signs*. A worker's listening connection holds a lock, and the server releases
 //! it when the connection ends.
 //!
-//! A worker that finds another session's lock missing *halts* that session: it frees the session's idle lanes, and
+//! A worker that finds another session's lock missing *suspends* that session: it frees the session's idle lanes, and
 //! advances its statement number so that it cannot claim from them. In-flight deliveries are taken over only after a
 //! grace period. By then, a worker that only lost its connection has cancelled its handlers (the *short deadline*), or
 //! has reported with the statement `sign` that it is alive without a lock.
@@ -17,9 +17,9 @@ use crate::work::{lapse, send};
 
 /// The number of lock keys available to each worker.
 const KEYS: u8 = 8;
-/// The maximum number of `halt` calls per session. More would exhaust the model's statement sequence numbers.
-const MAX_HALTS: u8 = 3;
-/// How many statement sequence numbers a session can use between two calls of `halt`.
+/// The maximum number of `suspend` calls per session. More would exhaust the model's statement sequence numbers.
+const MAX_SUSPENSIONS: u8 = 3;
+/// How many statement sequence numbers a session can use between two calls of `suspend`.
 pub(crate) const GROUP: u8 = 32;
 
 pub(crate) fn key_bit(key: u8) -> u32 {
@@ -84,10 +84,10 @@ pub(crate) fn signed(config: &Config, state: &mut State, worker: usize, life: u8
 
 /// The worker learns that its idle lanes were freed because its liveness lock was missing. It adopts the sequence
 /// number in its session's row, keeps its in-flight deliveries, and rereads its lanes.
-pub(crate) fn halted(config: &Config, state: &mut State, worker: usize, number: u8) {
+pub(crate) fn suspended(config: &Config, state: &mut State, worker: usize, number: u8) {
     let me = &mut state.workers[worker];
     (me.refused, me.turn) = (true, number);
-    (me.unsure, me.dirty) = (!config.lacks(Mutant::HaltedKeepsMask), true);
+    (me.unsure, me.dirty) = (!config.lacks(Mutant::SuspendedKeepsMask), true);
 }
 
 /// Cuts the connection that holds the liveness lock. Both the worker and the server notice.
@@ -155,14 +155,14 @@ pub(crate) fn restart_server(config: &Config, state: &mut State) -> Effect {
 }
 
 /// A worker finds another session's liveness lock missing, and frees that session's idle lanes.
-pub(crate) fn halt(config: &Config, state: &mut State, worker: usize, victim: Owner) -> Effect {
+pub(crate) fn suspend(config: &Config, state: &mut State, worker: usize, victim: Owner) -> Effect {
     let row = *state.row(victim)?;
     let me = state.owner(worker);
     if !state.is_silent(&row)
         || row.expired
         || row.lock != Lock::None
         || victim == me
-        || row.turn / GROUP == MAX_HALTS
+        || row.turn / GROUP == MAX_SUSPENSIONS
     {
         return None;
     }
@@ -171,7 +171,7 @@ pub(crate) fn halt(config: &Config, state: &mut State, worker: usize, victim: Ow
     *missed |= key_bit(row.life);
     let lanes = state.lanes_of(row.no);
     let mut busy: Lanes = [0; H];
-    if !config.lacks(Mutant::HaltFreesBusy) {
+    if !config.lacks(Mutant::SuspendFreesBusy) {
         for place in bits(held(config, state, &row, &lanes, u8::MAX)) {
             busy[config.deliveries[place].handler] |= 1 << config.deliveries[place].lane;
         }
@@ -184,7 +184,7 @@ pub(crate) fn halt(config: &Config, state: &mut State, worker: usize, victim: Ow
         bits(idle(handler)).for_each(|lane| state.owners[handler][lane] = 0);
         state.epoch_counts(handler);
     }
-    if !config.lacks(Mutant::HaltWithoutNumber)
+    if !config.lacks(Mutant::SuspendWithoutNumber)
         && let Some(row) = state.row_mut(victim)
     {
         row.turn = (row.turn / GROUP + 1) * GROUP;

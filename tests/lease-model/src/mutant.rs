@@ -118,11 +118,11 @@ pub enum Mutant {
     RestartEndsPassedDeadline,
     /// Freeing the idle lanes of a session without a liveness lock does not invalidate that session's pending
     /// statements.
-    HaltWithoutNumber,
+    SuspendWithoutNumber,
     /// A session whose liveness lock is missing immediately loses even the lanes with deliveries in flight.
-    HaltFreesBusy,
+    SuspendFreesBusy,
     /// A session keeps claiming from lanes that it lost while its liveness lock was missing.
-    HaltedKeepsMask,
+    SuspendedKeepsMask,
     /// No worker takes a free lane once it has its fair share. By itself, this defect only causes a delay.
     FreeLeftAlone,
     /// A claim resumes a key's scan at its saved position, even if an earlier delivery is pending again.

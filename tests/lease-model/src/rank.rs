@@ -1,9 +1,9 @@
 //! Normalizes states that differ only in their absolute statement numbers or in the order of lists.
 //!
 //! Only the relative order of a session's statement numbers matters: the number in its row, those of its late
-//! statements, and that of the statement in transit. 0 always means that no statement has updated the row yet. A halt
+//! statements, and that of the statement in transit. 0 always means that no statement has updated the row yet. A suspension
 //! advances the row's number past every number that the session can send before it notices. Numbers are therefore
-//! ranked in groups, and each halt starts a new group.
+//! ranked in groups, and each suspension starts a new group.
 
 use crate::config::{Config, bits};
 use crate::liveness_lock::GROUP;
@@ -61,7 +61,7 @@ impl State {
         let mine = self.owner(worker_of(owner)) == owner;
         let worker = &mut self.workers[worker_of(owner)];
         // Rank 0 means that no statement has updated the row. The first number of each later group is reserved for
-        // `liveness_lock::halt`.
+        // `liveness_lock::suspend`.
         let group = |turn: u8| turn / GROUP * GROUP;
         let mut used: u128 = (0..u128::BITS / u32::from(GROUP))
             .fold(0, |all, first| all | 1 << (first * u32::from(GROUP)));

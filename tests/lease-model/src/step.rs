@@ -11,8 +11,8 @@ use crate::faults::{
 use crate::invariants::{LIVES, check};
 use crate::lanes::{answered, is_worth_a_look, look, seen};
 use crate::liveness_lock::{
-    cut, halt, halted, lock_silent, must_sign, reconnect, restart_server, run_out, send_sign,
-    signed,
+    cut, lock_silent, must_sign, reconnect, restart_server, run_out, send_sign, signed, suspend,
+    suspended,
 };
 use crate::mutant::Mutant;
 use crate::state::{D, H, Hold, L, Life, Lock, Row, State, Tx, W, worker_of};
@@ -215,8 +215,8 @@ impl Steps<'_> {
             self.add(
                 true,
                 worker,
-                ("misses a sign, runs", "halt", None),
-                |state| halt(config, state, worker, owner),
+                ("misses a sign, runs", "suspend", None),
+                |state| suspend(config, state, worker, owner),
             );
             self.add(true, worker, ("runs", "lock_silent", None), |state| {
                 lock_silent(config, state, worker, owner)
@@ -535,7 +535,7 @@ fn hear(config: &Config, state: &mut State, worker: usize) -> Result<(), &'stati
         (stmt, Answer::Ahead(number)) => {
             // The statement may have had other effects, so treat it as if its response was lost.
             lost_answer(config, state, worker, stmt);
-            halted(config, state, worker, *number);
+            suspended(config, state, worker, *number);
         }
         (Stmt::Sign { life, fresh, .. }, Answer::Ok) => {
             signed(config, state, worker, *life, *fresh)

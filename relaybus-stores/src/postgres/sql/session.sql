@@ -67,8 +67,8 @@ SELECT owner, no, in_flight, scan_to FROM {sessions} s WHERE s.owner = :owner AN
 -- binds: owner turn
 UPDATE {sessions} SET turn = :turn WHERE owner = :owner AND turn < :turn RETURNING owner, no, in_flight, scan_to
 
--- name: halt
--- Halts a session whose liveness lock is missing, so that statements which its worker has already sent claim nothing. A
+-- name: suspend
+-- Suspends a session whose liveness lock is missing, so that statements which its worker has already sent claim nothing. A
 -- worker numbers its statements, and a statement claims only if its number is higher than the column `turn` in the
 -- session's row. Adding 2^40 puts `turn` far above the number of any statement that is still on its way.
 UPDATE {sessions} SET turn = turn + 1099511627776 WHERE owner = :owner

@@ -2,7 +2,7 @@
 //! It lets other workers detect a dead process without waiting for its lease to expire.
 //!
 //! When a process dies, the server releases its lock within milliseconds. Once per poll interval, when a worker
-//! checks the lanes, it tries to take the locks of the other sessions. If a lock is free, the worker halts that
+//! checks the lanes, it tries to take the locks of the other sessions. If a lock is free, the worker suspends that
 //! session, which immediately frees the session's idle lanes. The session's in-flight deliveries are taken over
 //! [`GRACE`] later, as if its lease had expired. The liveness lock can only shorten a lease, never extend it.
 //!
@@ -20,7 +20,7 @@
 //!   [`ALARM_TIME`](relaybus::store::ALARM_TIME), before any takeover can happen. Reconnecting does not extend that
 //!   deadline.
 //! - *After a server restart* the alarm is withdrawn, because the old keys are no longer valid.
-//! - *A halt advances the session's statement number*, so that a turn in progress cannot claim from lanes that now
+//! - *A suspension advances the session's statement number*, so that a turn in progress cannot claim from lanes that now
 //!   belong to other workers. A session that finds its number outdated adopts the number in its row, rereads its
 //!   lanes, and keeps the deliveries that it has claimed.
 //! - *The connection that holds the lock runs no transactions*, because the server's timeouts could end them and

@@ -178,7 +178,7 @@ impl Sessions {
         let lives = |owner: &str| living.iter().any(|name| name == session_name(owner));
         let expired = &mut session.takeover.expired;
         expired.retain(|other| !lives(&other.owner));
-        let halted = self.halt_lockless(session, &missing).await?;
+        let suspended = self.suspend_lockless(session, &missing).await?;
         let mut taken = 0;
         if session.takeover.is_due() {
             if request.renew.is_some() {
@@ -190,7 +190,7 @@ impl Sessions {
             taken = self.take_over_dead(session, request.now).await;
             session.takeover.taken_over += taken;
         }
-        if halted || taken > 0 {
+        if suspended || taken > 0 {
             self.share_lanes(session, request)
                 .await
                 .inspect_err(|_| session.lanes.uncertain = true)?;

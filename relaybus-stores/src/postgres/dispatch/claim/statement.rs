@@ -79,7 +79,7 @@ impl Sessions {
             let mut summary = Summary::read(&rows.remove(0)).map_err(failed)?;
             let last = summary.statement_number.ok_or(Error::SessionLost)?;
             if last >= number {
-                // Another worker found this session's liveness lock missing, and halted the session by advancing its
+                // Another worker found this session's liveness lock missing, and suspended the session by advancing its
                 // statement number. The statement still deleted the completed deliveries, so the store reports them as
                 // `Gone` when the dispatcher resends the completions.
                 return Err(self.recover_from_rejection(session).await);

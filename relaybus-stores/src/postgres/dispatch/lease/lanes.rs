@@ -138,7 +138,7 @@ impl Sessions {
             session.lanes.full = full;
             self.write_status(session, wants).await?;
             if session.lanes.uncertain {
-                // Another worker halted the session after it read its lanes, so they may have new owners.
+                // Another worker suspended the session after it read its lanes, so they may have new owners.
                 return Err(self.recover_from_rejection(session).await);
             }
         }

@@ -2,17 +2,17 @@
 //!
 //! A session whose lease has expired continues to work until another worker takes it over (`takeover`).
 //!
-//! Other workers first *halt* a session whose liveness lock is free, which frees only its idle lanes. They take it over
+//! Other workers first *suspend* a session whose liveness lock is free, which frees only its idle lanes. They take it over
 //! 1.5 seconds later, because the lock's connection can fail while its process is alive.
 
 mod failover;
-pub(super) mod halt;
 pub(super) mod lanes;
 pub(crate) mod paused;
 pub(crate) mod rename;
 mod report;
 mod row_location;
 pub(crate) mod session;
+pub(super) mod suspend;
 pub(crate) mod takeover;
 
 use std::time::Duration;
@@ -211,7 +211,7 @@ impl Sessions {
     ) -> Result<()> {
         let failed = |error| store_error(CLOSING, error);
         if self.status_is_stale(session) {
-            // Another worker may have halted the session, which advances the statement number in the session's row.
+            // Another worker may have suspended the session, which advances the statement number in the session's row.
             // Writing the status catches up with that number, so that the closing statement is not rejected as
             // outdated.
             self.write_status(session, false).await?;

@@ -72,7 +72,7 @@ impl Sessions {
         }
         self.write_status(session, session.lanes.wants).await?;
         if session.lanes.uncertain {
-            // Another worker halted the session in the meantime, so its lanes may have new owners.
+            // Another worker suspended the session in the meantime, so its lanes may have new owners.
             return Err(self.recover_from_rejection(session).await);
         }
         Ok(())

@@ -135,9 +135,9 @@ impl PostgresSession {
         Binds::default().bind("owner", self.owner.as_str())
     }
 
-    /// Records that another worker halted this session because its liveness lock was missing. The session adopts the
+    /// Records that another worker suspended this session because its liveness lock was missing. The session adopts the
     /// statement number from its row, and must then reread its lanes and rewrite its in-flight list.
-    pub(crate) fn halted(&mut self, number: i64) {
+    pub(crate) fn suspended(&mut self, number: i64) {
         self.row.statement_number = self.row.statement_number.max(number);
         (self.lanes.uncertain, self.in_flight.uncertain) = (true, true);
     }
@@ -275,8 +275,8 @@ pub(crate) struct RowState {
     /// holds the new `owner` while the outcome of such a rename is unknown. The row may then have either the old or the
     /// new one.
     pub(crate) renamed: Option<String>,
-    /// The number of the last statement that the session sent. When another worker halts the session, it raises the
-    /// number in the session's row, and this field then adopts that higher number (see `halted`).
+    /// The number of the last statement that the session sent. When another worker suspends the session, it raises the
+    /// number in the session's row, and this field then adopts that higher number (see `suspended`).
     statement_number: i64,
     pub(crate) location: RowLocation,
     /// The liveness lock that the session's row refers to.
@@ -309,7 +309,7 @@ pub(crate) struct LaneState {
     /// The number of other sessions of this bus that run the same handlers. Lane balancing leaves them a share even
     /// before they are open.
     pub(crate) siblings: usize,
-    /// Whether the session must reread which lanes it owns, because a lane statement failed or the session was halted.
+    /// Whether the session must reread which lanes it owns, because a lane statement failed or the session was suspended.
     pub(crate) uncertain: bool,
     /// Whether the session's row asks other workers to give up the lanes that they own beyond an equal share, because
     /// this session owns less than that.

@@ -43,8 +43,8 @@ use crate::statements::Statement;
 const TAKING_OVER: &str = "take over a session";
 /// The most dead sessions that one sweep takes over.
 const MAX_TAKEOVERS_PER_SWEEP: usize = 32;
-/// Limits the time that a sweep spends on takeovers or halts: after this long, it starts no further one. Each takeover
-/// or halt may scan all due deliveries, so a long series could let the sweeping session's own lease expire.
+/// Limits the time that a sweep spends on takeovers or suspensions: after this long, it starts no further one. Each takeover
+/// or suspension may scan all due deliveries, so a long series could let the sweeping session's own lease expire.
 pub(super) const TAKEOVER_TIMEOUT: Duration = Duration::from_millis(500);
 /// After a failure, takeovers pause for this many times the duration of the failed round, to leave time for
 /// dispatching.

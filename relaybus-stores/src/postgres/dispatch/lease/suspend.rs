@@ -1,6 +1,6 @@
-//! Halts (suspends) sessions whose liveness lock is missing, and lets a halted session recover.
+//! Suspends sessions whose liveness lock is missing, and lets a suspended session recover.
 //!
-//! `liveness_lock` documents the rules. A halt frees the session's lanes that have no deliveries in flight. The
+//! `liveness_lock` documents the rules. A suspension frees the session's lanes that have no deliveries in flight. The
 //! other lanes are taken over later.
 
 use relaybus::{Error, Result};
@@ -15,8 +15,8 @@ use crate::postgres::dispatch::Sessions;
 use crate::postgres::encoding::args::Binds;
 use crate::postgres::error::store_error;
 
-/// How many times `write_status` tries to update the session's row. An attempt is rejected if another worker has halted
-/// the session in the meantime, because a halt advances the row's statement number.
+/// How many times `write_status` tries to update the session's row. An attempt is rejected if another worker has suspended
+/// the session in the meantime, because a suspension advances the row's statement number.
 const ATTEMPTS: usize = 5;
 
 impl Sessions {
@@ -24,7 +24,7 @@ impl Sessions {
     /// its liveness lock, whether it asks for more lanes (`wants`), and which of its handlers have no slot to spare.
     ///
     /// The write advances the row's statement number, so an earlier statement that arrives late has no effect. Another
-    /// worker also advances that number when it halts this session. The write then fails, and is repeated with a number
+    /// worker also advances that number when it suspends this session. The write then fails, and is repeated with a number
     /// that follows the row's.
     pub(crate) async fn write_status(
         &self,
@@ -56,7 +56,7 @@ impl Sessions {
                 session.row.renamed = None;
                 return Ok(());
             }
-            session.halted(row.try_get_unchecked(0).map_err(failed)?);
+            session.suspended(row.try_get_unchecked(0).map_err(failed)?);
         }
         Err(Error::store_retryable(
             "could not update the session's liveness lock: try again",
@@ -72,7 +72,7 @@ impl Sessions {
     }
 
     /// Handles a statement that was rejected because the session's row is missing or has a higher statement number.
-    /// Returns `SessionLost` if the session was taken over. If it was only halted, resumes it and returns a retryable
+    /// Returns `SessionLost` if the session was taken over. If it was only suspended, resumes it and returns a retryable
     /// error.
     pub(crate) async fn recover_from_rejection(&self, session: &mut PostgresSession) -> Error {
         match self.write_status(session, session.lanes.wants).await {
@@ -84,11 +84,11 @@ impl Sessions {
         }
     }
 
-    /// Halts the other sessions that have lost their liveness lock since the previous check, which frees their idle
+    /// Suspends the other sessions that have lost their liveness lock since the previous check, which frees their idle
     /// lanes. `missing` has the keys of all locks that are missing now. Returns whether any lanes were freed. The
     /// function stops after `TAKEOVER_TIMEOUT`, so that this session can renew its own lease in time. A session that it
     /// skips keeps its lanes until its takeover.
-    pub(crate) async fn halt_lockless(
+    pub(crate) async fn suspend_lockless(
         &self,
         session: &mut PostgresSession,
         missing: &[i64],
@@ -99,7 +99,7 @@ impl Sessions {
             if elapsed_since(began) > TAKEOVER_TIMEOUT {
                 break;
             }
-            match self.halt(session, key).await {
+            match self.suspend(session, key).await {
                 Ok(some) => freed |= some,
                 Err(error) => {
                     // Closing the connection rolls back the open transaction.
@@ -111,9 +111,9 @@ impl Sessions {
         Ok(freed)
     }
 
-    /// Halts the sessions that use the liveness lock `key`, if that lock is still free: releases their lanes that have
+    /// Suspends the sessions that use the liveness lock `key`, if that lock is still free: releases their lanes that have
     /// no delivery in flight. Returns whether any lanes were freed.
-    async fn halt(&self, session: &mut PostgresSession, key: i64) -> sqlx::Result<bool> {
+    async fn suspend(&self, session: &mut PostgresSession, key: i64) -> sqlx::Result<bool> {
         let connection = &mut session.connection;
         connection.run(BEGIN).await?;
         let binds = Binds::default().bind("life", key);
@@ -144,7 +144,7 @@ impl Sessions {
                 let binds = Binds::default().bind("handlers", ids).bind("owners", lanes);
                 connection.rows(&self.db.sql.free_lanes, binds).await?;
                 let binds = Binds::default().bind("owner", dead.owner.as_str());
-                connection.rows(&self.db.sql.halt, binds).await?;
+                connection.rows(&self.db.sql.suspend, binds).await?;
             }
         }
         let end = if freed { "COMMIT" } else { "ROLLBACK" };
