@@ -253,7 +253,7 @@ impl Lifecycle {
         let handlers = Vec::from_iter(engine.handlers.by_id.keys().cloned());
         // The first publish or session repeats this, and reports the error.
         drop(store.prepare_handlers(&handlers).await);
-        // Before the transports, so that the handlers are owed every message that this process receives.
+        // Before the transports, so that the handlers get every message that this process receives.
         Box::pin(subscriber::subscribe(engine)).await?;
         let mut tasks: Tasks = Tasks::of(engine);
         #[cfg(feature = "cron")]

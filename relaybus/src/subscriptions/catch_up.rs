@@ -1,4 +1,4 @@
-//! The catch-up: gives marked subscriptions the deliveries that they are owed, and clears their marks. It keeps no cursor,
+//! The catch-up: gives marked subscriptions the deliveries that they lack, and clears their marks. It keeps no cursor,
 //! so any process can repeat it, also beside another. An added delivery keeps its event's place in the order of its key.
 
 use std::collections::{BTreeMap, BTreeSet, HashSet};
@@ -131,9 +131,11 @@ impl Search<'_> {
                     None => late.insert(self.late_events().await?),
                 };
                 for (one, mark) in self.takers(&event) {
-                    let is_owed: bool = late.contains(&event.id)
+                    let must_get: bool = late.contains(&event.id)
                         || mark.since.is_some_and(|since| event.stored_at >= since);
-                    if is_open(mark) && (mark.counts_handled || waits_for(&event, mark)) && !is_owed
+                    if is_open(mark)
+                        && (mark.counts_handled || waits_for(&event, mark))
+                        && !must_get
                     {
                         let left = found.entry((one.handler.clone(), one.event_type.clone()));
                         count(left.or_insert_with(|| none_like(&event, mark)), &event);
@@ -171,14 +173,14 @@ impl Search<'_> {
         .await
     }
 
-    /// The events that committed after the mark without its deliveries. They are owed, so they need no decision.
+    /// The events that committed after the mark without its deliveries. The subscriptions must get them, so they need no decision.
     async fn late_events(&mut self) -> Result<HashSet<EventId>> {
         let (scan, mut after) = (Scan::CommittedAfter(&self.id.commits), None);
         let mut late: HashSet<EventId> = HashSet::new();
         loop {
             let events = self.next_page(scan, &mut after).await?.into_iter();
-            let owed = events.filter(|one| self.takers(one).next().is_some());
-            late.extend(owed.map(|one| one.id));
+            let missing = events.filter(|one| self.takers(one).next().is_some());
+            late.extend(missing.map(|one| one.id));
             if after.is_none() {
                 return Ok(late);
             }
@@ -190,12 +192,13 @@ impl Search<'_> {
         let takes = |mark: &Mark| mark.waiting == Waiting::Take;
         let types: Vec<EventType> = self.types(takes);
         if !types.is_empty() {
-            let is_owed = |event: &EventSummary, mark: &Mark| takes(mark) && waits_for(event, mark);
-            self.add(Scan::Waiting(&types), &is_owed).await?;
+            let must_get =
+                |event: &EventSummary, mark: &Mark| takes(mark) && waits_for(event, mark);
+            self.add(Scan::Waiting(&types), &must_get).await?;
         }
         if let Some(since) = self.group.iter().find_map(|(_, mark)| mark.since) {
-            let is_owed = |_: &EventSummary, mark: &Mark| mark.since.is_some();
-            self.add(Scan::Since(since), &is_owed).await?;
+            let must_get = |_: &EventSummary, mark: &Mark| mark.since.is_some();
+            self.add(Scan::Since(since), &must_get).await?;
         }
         self.add(Scan::CommittedAfter(&self.id.commits), &|_, _| true)
             .await
@@ -204,21 +207,22 @@ impl Search<'_> {
     async fn add(
         &mut self,
         scan: Scan<'_>,
-        is_owed: &(dyn Fn(&EventSummary, &Mark) -> bool + Sync),
+        must_get: &(dyn Fn(&EventSummary, &Mark) -> bool + Sync),
     ) -> Result {
         let mut after: Option<String> = None;
         loop {
             for events in self.next_page(scan, &mut after).await?.chunks(BATCH) {
-                let mut owed: BTreeMap<HandlerId, Vec<EventId>> = BTreeMap::new();
+                let mut missing: BTreeMap<HandlerId, Vec<EventId>> = BTreeMap::new();
                 for event in events {
-                    for (one, _) in self.takers(event).filter(|(_, mark)| is_owed(event, mark)) {
-                        let ids: &mut Vec<EventId> = owed.entry(one.handler.clone()).or_default();
+                    for (one, _) in self.takers(event).filter(|(_, mark)| must_get(event, mark)) {
+                        let ids: &mut Vec<EventId> =
+                            missing.entry(one.handler.clone()).or_default();
                         ids.push(event.id.clone());
                     }
                 }
-                if !owed.is_empty() {
+                if !missing.is_empty() {
                     let now: Timestamp = store_time(self.store, self.clock).await?;
-                    let changes = owed
+                    let changes = missing
                         .into_iter()
                         .map(|(to, ids)| (Change::Deliver(to, ids), now));
                     let step = Step::unrecorded(changes.collect(), now);

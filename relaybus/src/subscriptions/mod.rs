@@ -1,11 +1,11 @@
-//! Subscribing and catching up: how a handler gets exactly the events that it is owed. `bus/subscriber` and `admin/backfill.rs`
+//! Subscribing and catching up: how a handler gets exactly the events that belong to it. `bus/subscriber` and `admin/backfill.rs`
 //! build on this module.
 //!
 //! A worker stores each new subscription with a *mark*, which divides the store's commits into before and after. The
-//! subscription is *owed* every event of its type that commits after the mark. The first subscription of a type may also
+//! subscription must get every event of its type that commits after the mark. The first subscription of a type may also
 //! take the *waiting* events, which have never had a delivery. A *catch-up* adds the missing deliveries and clears the mark.
 //!
-//! **Invariant:** a subscription without a mark has a delivery for every stored event that it is owed. A worker that knows
+//! **Invariant:** a subscription without a mark has a delivery for every stored event that it must get. A worker that knows
 //! of a mark claims nothing for its handler.
 //!
 //! | Interleaving | Rule | Where |
@@ -17,7 +17,7 @@
 //! | That follower has another type | The worker holds the whole handler. | The dispatcher |
 //! | One first handler's delivery ends an event's waiting | All handlers of a mark get an event in one transaction, and their decisions are recorded before that. | `catch_up` |
 //! | A later subscription or a backfill ends it | Marks are served in order, and before a backfill of their types. | `catch_up`, `admin::backfill` |
-//! | An owed event is purged, erased or handed over | Each of these completes the catch-up first. | Their callers |
+//! | An event that still lacks its delivery is purged, erased or handed over | Each of these completes the catch-up first. | Their callers |
 //! | A worker dies during a catch-up | The mark remains, and every step can be repeated. | `catch_up` |
 
 pub(crate) mod announce;

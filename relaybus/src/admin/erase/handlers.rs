@@ -73,7 +73,7 @@ impl Admin {
         if scope.own.is_empty() {
             return Ok(false);
         }
-        if scope.debts.is_backfilling(|name| scope.has_type(name)) {
+        if (scope.undelivered).is_backfilling(|name| scope.has_type(name)) {
             return Ok(true);
         }
         let markers = self.markers(&prefix_of(&scope.key)).await?;

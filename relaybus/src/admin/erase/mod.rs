@@ -20,18 +20,18 @@
 //! | An operator pauses the key | That pause replaces the erasure's, and the store lets the erasure end only its own. |
 //! | The process dies | The action continues with a new round and the recorded cutoff. So does any later erasure of the key. |
 
-mod debts;
 mod handlers;
 mod scope;
 mod stop;
+mod undelivered;
 mod work;
 
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use self::debts::Debts;
 use self::scope::Scope;
+use self::undelivered::Undelivered;
 use self::work::Work;
 use super::action::Action;
 use super::handle::Admin;
@@ -174,9 +174,9 @@ impl Run<'_> {
         self.scope.until = self.erasure().until;
         let mut claimed: Option<DeliveryId> = None;
         for _ in 0..MAX_ROUNDS {
-            // A new subscription may be owed events that look finished.
+            // A new subscription may still need events that look finished.
             admin.catch_up(|_| true).await?;
-            self.scope.debts = Debts::read(admin).await?;
+            self.scope.undelivered = Undelivered::read(admin).await?;
             if self.scope.discard && self.scope.own.is_empty() {
                 self.stop_key(claimed.as_ref()).await?;
             }
@@ -315,10 +315,10 @@ impl Run<'_> {
             return Ok(false);
         }
         while let Some(page) = self.next_page(&mut after).await? {
-            let is_owed = |event: &StoredEvent| !self.scope.debts.creditors(event).is_empty();
+            let has_takers = |event: &StoredEvent| !self.scope.undelivered.takers(event).is_empty();
             if page.has_follow_up
                 || !page.deliveries.is_empty()
-                || !self.scope.discard && page.events.iter().any(is_owed)
+                || !self.scope.discard && page.events.iter().any(has_takers)
             {
                 return Ok(false);
             }

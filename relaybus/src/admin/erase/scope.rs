@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use super::debts::Debts;
+use super::undelivered::Undelivered;
 use crate::admin::action::Action;
 use crate::admin::handle::Admin;
 use crate::admin::key_scan::KeyPage;
@@ -19,7 +19,7 @@ pub(super) struct Scope {
     /// Empty for all types.
     pub(super) types: Vec<EventType>,
     pub(super) discard: bool,
-    pub(super) debts: Debts,
+    pub(super) undelivered: Undelivered,
     /// The cutoff.
     pub(super) until: Timestamp,
     /// The deliveries with this key that the calling handler is running.
@@ -63,7 +63,7 @@ impl Admin {
             key,
             types,
             discard,
-            debts: Debts::read(self).await?,
+            undelivered: Undelivered::read(self).await?,
             until: Timestamp::MAX,
             blocked: BTreeSet::new(),
             scanned: 0,

@@ -23,7 +23,7 @@ pub(super) struct Work {
     pub(super) pending: u64,
     pub(super) dead: u64,
     /// The deliveries that do not exist yet. Erasing their events cancels them.
-    owed: u64,
+    undelivered: u64,
     /// How many of the deliveries are of [`DeadLettered`] events.
     pub(super) announcements: u64,
     /// A claimed delivery that is outside its key's order, where no listing of the key shows it.
@@ -42,12 +42,12 @@ enum Kind {
     Dead(HandlerId),
     Timer,
     /// `None` stands for the store's first handler.
-    Owed(Option<HandlerId>),
+    Awaited(Option<HandlerId>),
 }
 
 impl Work {
     pub(super) fn total(&self) -> u64 {
-        self.pending + self.dead + self.owed + self.timers.len() as u64
+        self.pending + self.dead + self.undelivered + self.timers.len() as u64
     }
 
     /// Adds the covered timers of one page, and returns the cursor of the next.
@@ -77,10 +77,10 @@ impl Work {
             }
         }
         for event in &page.events {
-            for handler in scope.debts.creditors(event) {
-                let kind = (event.envelope.event_type.clone(), Kind::Owed(handler));
+            for handler in scope.undelivered.takers(event) {
+                let kind = (event.envelope.event_type.clone(), Kind::Awaited(handler));
                 *self.kinds.entry(kind).or_default() += 1;
-                self.owed += 1;
+                self.undelivered += 1;
             }
         }
         for delivery in &page.deliveries {
@@ -113,7 +113,7 @@ impl Work {
                 ),
                 Kind::Dead(handler) => ("dead letter", "dead letters", Some(handler)),
                 Kind::Timer => ("timer", "timers", None),
-                Kind::Owed(handler) => {
+                Kind::Awaited(handler) => {
                     ("undelivered event", "undelivered events", handler.as_ref())
                 }
             };
@@ -155,7 +155,7 @@ impl Admin {
             ": {}, {} and {}",
             counted(count(work.events.values().sum()), "event", "events"),
             counted(
-                count(work.pending + work.dead + work.owed),
+                count(work.pending + work.dead + work.undelivered),
                 "unfinished or dead delivery",
                 "unfinished or dead deliveries"
             ),

@@ -159,7 +159,7 @@ impl Purger {
         }
     }
 
-    /// Completes every catch-up, because a new subscription may be owed events that look finished.
+    /// Completes every catch-up, because a new subscription may still need events that look finished.
     async fn catch_up(&self) -> Result {
         Box::pin(catch_up(&self.store, &*self.clock, Some(TIMEOUT))).await
     }

@@ -48,7 +48,7 @@ impl Manual {
         })
     }
 
-    /// `build` cannot reach the store, so a new handler is also owed the events since then. A run of one batch
+    /// `build` cannot reach the store, so a new handler also gets the events since then. A run of one batch
     /// does not wait again soon after a wait has failed, so that a loop of them keeps serving the other handlers.
     pub(super) async fn prepare(
         &self,

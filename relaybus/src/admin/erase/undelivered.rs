@@ -1,4 +1,4 @@
-//! Finds the unfinished work that has no delivery yet: the events that a subscription is owed, or that wait for the store's first one.
+//! Finds the unfinished work that has no delivery yet: the events that a subscription must still get, or that wait for the store's first one.
 
 use crate::admin::handle::Admin;
 use crate::admin::records::Progress;
@@ -11,9 +11,9 @@ use crate::store::subscription_details::{Left, Mark, Waiting};
 use crate::store::subscriptions::Subscription;
 
 /// Each subscription, and the time from which an unfinished backfill adds its events.
-pub(super) struct Debts(Vec<(Subscription, Option<Timestamp>)>);
+pub(super) struct Undelivered(Vec<(Subscription, Option<Timestamp>)>);
 
-impl Debts {
+impl Undelivered {
     pub(super) async fn read(admin: &Admin) -> Result<Self> {
         let all: Vec<Subscription> = admin.subscriptions().await?;
         let records = admin.store().unfinished_records().await?;
@@ -30,8 +30,8 @@ impl Debts {
         (self.0.iter()).any(|(one, since)| since.is_some() && has_type(&one.event_type))
     }
 
-    /// The handlers that are owed the event. `None` stands for the store's first handler.
-    pub(super) fn creditors(&self, event: &StoredEvent) -> Vec<Option<HandlerId>> {
+    /// The handlers that must still get the event. `None` stands for the store's first handler.
+    pub(super) fn takers(&self, event: &StoredEvent) -> Vec<Option<HandlerId>> {
         let (at, is_waiting) = (event.stored_at, event.handlers.is_empty());
         if is_erased(&event.envelope) || self.0.is_empty() {
             return Vec::from_iter((is_waiting && !is_erased(&event.envelope)).then_some(None));
@@ -39,13 +39,13 @@ impl Debts {
         let is_received: bool = event.envelope.headers.get(RECEIVED_HEADER).is_some();
         let has_left = |left: &Left| (left.oldest_at..=left.newest_at).contains(&at);
         let may_take = |mark: &Mark| is_waiting && mark.waiting != Waiting::Ignore;
-        let owed = self.0.iter().filter(|(one, backfill)| {
+        let takers = self.0.iter().filter(|(one, backfill)| {
             one.event_type == event.envelope.event_type
                 && !(event.handlers.contains(&one.handler) || is_received && one.handler.is_route())
                 && (backfill.is_some_and(|since| since <= at)
                     || one.details.left.as_ref().is_some_and(has_left)
                     || one.details.mark.as_ref().is_some_and(may_take))
         });
-        owed.map(|(one, _)| Some(one.handler.clone())).collect()
+        takers.map(|(one, _)| Some(one.handler.clone())).collect()
     }
 }
