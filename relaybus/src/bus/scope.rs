@@ -160,7 +160,7 @@ where
     F: for<'a> Work<&'a mut H, Result<T, E>, Fut: Send>,
 {
     if let Some(wanted) = level {
-        let running = Isolated::at(std::ptr::from_mut(handle).addr()).map(|mark| mark.level());
+        let running = Isolated::at(std::ptr::from_mut(handle).addr()).map(|one| one.level());
         if running != Some(wanted) {
             let running = running.map_or("the database's default", IsolationLevel::as_str);
             return Err(Error::TransactionIsolationConflict {

@@ -244,7 +244,7 @@ where
         Ok(transaction) => transaction,
         Err(error) => return Err(Unfinished::RolledBack(error.into())),
     };
-    let marks = Marks::of(store, level, &mut transaction);
+    let locals = TaskLocals::of(store, level, &mut transaction);
     let lost = transaction.__until_lost();
     // The initial value is never returned: either `work` replaces it, or `ran` is an error.
     let mut answer = Err(Error::TransactionEnded { source: None });
@@ -252,7 +252,7 @@ where
         Ok(handle) => {
             let answer = &mut answer;
             let work = pin!(async move { *answer = Ok(work(handle).await) });
-            marks.run(engine, work, lost).await
+            locals.run(engine, work, lost).await
         }
         Err(error) => Err(error),
     };
@@ -260,7 +260,7 @@ where
         Ok(Ok(value)) => {
             return match transaction.commit().await {
                 Ok(()) => {
-                    marks.committed(engine);
+                    locals.committed(engine);
                     Ok(value)
                 }
                 Err(CommitError::RolledBack(error)) => Err(Unfinished::RolledBack(error.into())),
@@ -277,12 +277,12 @@ where
 }
 
 /// The task-local values by which code finds the transaction that it runs in.
-struct Marks {
+struct TaskLocals {
     isolated: Option<Arc<Isolated>>,
     database: Option<Database>,
 }
 
-impl Marks {
+impl TaskLocals {
     /// The transaction must not move until its work has ended.
     fn of<S: EventStore>(
         store: &S,
@@ -291,14 +291,14 @@ impl Marks {
     ) -> Self {
         Self {
             isolated: level
-                .map(|level| Isolated::mark(level, transaction, store.parts().backend.handles())),
+                .map(|level| Isolated::of(level, transaction, store.parts().backend.handles())),
             database: StoreTransaction::database(transaction)
                 .or(store.parts().backend.database())
                 .cloned(),
         }
     }
 
-    /// Runs `work` with these marks, within the transaction timeout.
+    /// Runs `work` with these values, within the transaction timeout.
     async fn run(
         &self,
         engine: &Engine,

@@ -2,7 +2,7 @@
 //! commit.
 //!
 //! A transaction's isolation level cannot be read from its handle, which may be the database client's own connection.
-//! The task that runs the transaction therefore carries a marker with the level and the addresses of all handles that
+//! The task that runs the transaction therefore carries a record of the level and the addresses of all handles that
 //! the transaction lends out. The transaction does not move in memory while its closure runs, so a matching address
 //! identifies it.
 //!
@@ -24,7 +24,7 @@ tokio::task_local! {
     static RUNNING: Option<Arc<Isolated>>;
 }
 
-/// The mark of a transaction at an isolation level.
+/// A transaction at an isolation level.
 pub(crate) struct Isolated {
     level: IsolationLevel,
     addresses: SmallVec<usize, 4>,
@@ -42,8 +42,8 @@ pub(crate) struct Announcement {
 }
 
 impl Isolated {
-    /// The mark of a transaction that was just opened and stays where it is.
-    pub(crate) fn mark<T: StoreTransaction>(
+    /// Describes a transaction that was just opened and stays where it is.
+    pub(crate) fn of<T: StoreTransaction>(
         level: IsolationLevel,
         transaction: &mut T,
         handles: &[TypeRef],
@@ -68,8 +68,8 @@ impl Isolated {
     /// The transaction at a level, among those that run around the caller, that lends what
     /// is at `address`.
     pub(crate) fn at(address: usize) -> Option<Arc<Self>> {
-        std::iter::successors(running(), |mark| mark.outer.clone())
-            .find(|mark| mark.addresses.contains(&address))
+        std::iter::successors(running(), |one| one.outer.clone())
+            .find(|one| one.addresses.contains(&address))
     }
 
     pub(crate) fn level(&self) -> IsolationLevel {
@@ -95,7 +95,7 @@ fn running() -> Option<Arc<Isolated>> {
     RUNNING.try_with(Clone::clone).ok().flatten()
 }
 
-/// Runs `work` as part of the marked transaction; without a mark, of those that are around.
-pub(crate) async fn within<R>(mark: Option<Arc<Isolated>>, work: impl Future<Output = R>) -> R {
-    RUNNING.scope(mark.or_else(running), work).await
+/// Runs `work` as part of the `isolated` transaction, or else of those that are around.
+pub(crate) async fn within<R>(isolated: Option<Arc<Isolated>>, work: impl Future<Output = R>) -> R {
+    RUNNING.scope(isolated.or_else(running), work).await
 }

@@ -133,9 +133,9 @@ struct Limits {
     slots: usize,
 }
 
-/// What [`AfterCrash::mark`] adds to an error.
+/// What [`AfterCrash::note_attempts`] adds to an error.
 #[derive(serde::Deserialize)]
-struct Mark {
+struct AttemptsNote {
     attempts: u32,
 }
 
@@ -191,7 +191,7 @@ impl AfterCrash {
 
     /// Records in the error of a retry how many attempts the delivery has then used. Any later attempts have ended in a
     /// crash, because a takeover leaves the error alone. `attempts` is the count before this verdict.
-    pub(crate) fn mark(mut verdict: Verdict, attempts: u32) -> Verdict {
+    pub(crate) fn note_attempts(mut verdict: Verdict, attempts: u32) -> Verdict {
         let (error, attempts) = match &mut verdict {
             Verdict::Reschedule { error, .. } => (error, attempts.saturating_add(1)),
             Verdict::Postpone { error, .. } => (error, attempts),
@@ -229,15 +229,15 @@ impl AfterCrash {
         let Some(limit) = limits.and_then(|limits| limits.attempts) else {
             return 1;
         };
-        let mark = last_error.and_then(|error| serde_json::from_str::<Mark>(error).ok());
-        let crash_limit = mark
-            .map_or(0, |mark| mark.attempts)
+        let note = last_error.and_then(|error| serde_json::from_str::<AttemptsNote>(error).ok());
+        let crash_limit = note
+            .map_or(0, |note| note.attempts)
             .saturating_add(MAX_CRASHES);
         if attempts >= limit {
             let made = attempts.min(crash_limit.saturating_add(attempts - limit));
             u32::from(held == 1 || claims % RERUN_CLAIMS > i64::from(made) + MAX_SPARED_CLAIMS)
         } else if attempts + 1 == crash_limit {
-            // Not also beyond it: the attempts before an error without a mark were probably ordinary failures.
+            // Not also beyond it: the attempts before an error without a note were probably ordinary failures.
             limit - attempts
         } else {
             1

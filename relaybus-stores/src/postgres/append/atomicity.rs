@@ -25,7 +25,7 @@ use crate::postgres::connection::handle::{Kind, PgHandle};
 use crate::postgres::connection::pooler::ServerLink;
 use crate::postgres::connection::read_only::is_read_only_error;
 use crate::postgres::error::{STORING, cause};
-use crate::postgres::transaction::MARK;
+use crate::postgres::transaction::SET_MARKER;
 use crate::postgres::transaction::commit::CHECK_MARKER;
 use crate::rejections::without_transaction;
 
@@ -42,8 +42,8 @@ pub(crate) enum Required {
     /// The statement must run in an explicit transaction, not in autocommit mode.
     Transaction = 1,
     /// The statement must run in the very transaction in which the store has set its transaction-local marker setting
-    /// ([`MARK`]), not in a later one on the same connection.
-    Mark = 2,
+    /// ([`SET_MARKER`]), not in a later one on the same connection.
+    Marker = 2,
 }
 
 impl Publisher {
@@ -69,8 +69,8 @@ impl Publisher {
                 (Required::Transaction, PROBE)
             }
             Kind::AppClient(client) if !is_store_transaction(&**client) => {
-                if client.send_ahead(MARK, self.db.connections.prepared()) {
-                    return Ok(Required::Mark);
+                if client.send_ahead(SET_MARKER, self.db.connections.prepared()) {
+                    return Ok(Required::Marker);
                 }
                 if is_direct && client.knows_transaction_is_open() {
                     return Ok(Required::Transaction);
@@ -85,8 +85,8 @@ impl Publisher {
             {
                 return Err(Error::transaction_ended(None));
             }
-            _ if is_direct => return Ok(Required::Mark),
-            _ => (Required::Mark, CHECK_MARKER),
+            _ if is_direct => return Ok(Required::Marker),
+            _ => (Required::Marker, CHECK_MARKER),
         };
         match handle
             .run_in_one_exchange(probe, self.db.connections.link())

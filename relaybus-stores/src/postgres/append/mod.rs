@@ -137,7 +137,7 @@ impl Publisher {
             (row.required, row.wake) = (required, wake.as_deref());
         }
         let stored = match self.append_atomically(handle, &rows).await {
-            Err(error) if required == Required::Mark => {
+            Err(error) if required == Required::Marker => {
                 Err(explain_rejection(handle, self.db.connections.link(), error).await)
             }
             stored => stored,

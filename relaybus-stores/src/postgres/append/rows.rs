@@ -178,7 +178,7 @@ impl<'e> Row<'e> {
     /// Whether the statement `append_usual` can store this event, provided that its id is new.
     pub(crate) fn is_usual(&self, locks: KeyLocks) -> bool {
         let is_own_transaction: bool =
-            self.required == Required::Mark && locks == KeyLocks::Few && self.wake.is_none();
+            self.required == Required::Marker && locks == KeyLocks::Few && self.wake.is_none();
         is_own_transaction
             && self.order_key().is_some()
             && !self.uses_publisher_clock

@@ -150,7 +150,7 @@ impl Publisher {
             );
             match result.await.map_err(|error| error.into_error(call.what)) {
                 Ok(result) => Ok(result.rows),
-                Err(error) if required == Required::Mark => {
+                Err(error) if required == Required::Marker => {
                     Err(explain_rejection(handle, self.db.connections.link(), error).await)
                 }
                 Err(error) => Err(error),

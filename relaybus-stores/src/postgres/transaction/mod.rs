@@ -64,7 +64,7 @@ use crate::precompile::{boxed, outlined};
 /// Sets a marker at the start of a transaction, with which later statements check that the application has not ended
 /// that transaction. The setting is transaction-local, so it disappears however the transaction ends. No rollback to a
 /// savepoint can undo it, because it is set first.
-pub(crate) const MARK: &str = "SET LOCAL relaybus.transaction = 'open'";
+pub(crate) const SET_MARKER: &str = "SET LOCAL relaybus.transaction = 'open'";
 /// The first server version that has `transaction_timeout`.
 const TRANSACTION_TIMEOUT_SINCE: u32 = 17;
 
@@ -265,7 +265,7 @@ pub(crate) fn isolation_text(options: &TransactionOptions) -> &'static str {
 
 /// The `SET LOCAL` statements that mark a transaction as the store's own and apply its timeout.
 pub(crate) fn settings_text(options: &TransactionOptions, version: u32) -> String {
-    let mut text = MARK.to_owned();
+    let mut text = SET_MARKER.to_owned();
     let mut set = |name: &str, value: &str| text.extend(["; SET LOCAL ", name, " = ", value]);
     if let Some(budget) = options.budget {
         let millis = budget.as_millis().clamp(1, 2_147_483_647).to_string();
@@ -402,12 +402,12 @@ mod tests {
     #[test]
     fn begin_sets_the_transaction_marker_and_the_timeouts() {
         let mut options = TransactionOptions::default();
-        assert_eq!(settings_text(&options, 17), MARK);
+        assert_eq!(settings_text(&options, 17), SET_MARKER);
         options.budget = Some(Duration::from_millis(1500));
         assert_eq!(
             settings_text(&options, 15),
             format!(
-                "{MARK}; SET LOCAL statement_timeout = 1500; SET LOCAL idle_in_transaction_session_timeout = 1500"
+                "{SET_MARKER}; SET LOCAL statement_timeout = 1500; SET LOCAL idle_in_transaction_session_timeout = 1500"
             )
         );
         assert!(

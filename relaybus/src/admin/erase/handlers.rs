@@ -59,7 +59,7 @@ impl Admin {
     /// Marks the caller as an eraser, and postpones it while other work on the key can finish.
     pub(super) async fn yield_to_other_handlers(&self, scope: &mut Scope) -> Result {
         for own in &scope.own {
-            self.mark(&scope.key, own, false).await?;
+            self.add_eraser(&scope.key, own, false).await?;
         }
         if !self.must_yield(scope).await? {
             return Ok(());
@@ -110,7 +110,7 @@ impl Admin {
     pub(super) async fn leave_own_events(&self, scope: &Scope) -> Result {
         for own in &scope.own {
             if scope.has_type(&own.event_type) {
-                self.mark(&scope.key, own, true).await?;
+                self.add_eraser(&scope.key, own, true).await?;
             }
             if let Some(engine) = engine_of_handler() {
                 engine.finished_events.watch(&own.id);
@@ -145,7 +145,12 @@ impl Admin {
     }
 
     /// Each state has its own record, so that neither a retry nor a purge can undo `has_erased`.
-    pub(super) async fn mark(&self, key: &OrderingKey, own: &Delivery, has_erased: bool) -> Result {
+    pub(super) async fn add_eraser(
+        &self,
+        key: &OrderingKey,
+        own: &Delivery,
+        has_erased: bool,
+    ) -> Result {
         let delivery: u64 = stable_hash(&own.id.to_string());
         let name = format!("{}{delivery:016x} {has_erased}", prefix_of(key));
         let marker = Marker {

@@ -323,7 +323,7 @@ impl Run<'_> {
                 return Ok(false);
             }
             for eraser in &page.spared {
-                admin.mark(&self.scope.key, eraser, true).await?;
+                admin.add_eraser(&self.scope.key, eraser, true).await?;
             }
             let ids: Vec<EventId> = page
                 .events

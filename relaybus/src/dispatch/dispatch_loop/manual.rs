@@ -17,7 +17,7 @@ use crate::dispatch::shared::Shared;
 use crate::engine::Engine;
 use crate::error::{Error, Result};
 use crate::registry::States;
-use crate::store::with_marks;
+use crate::store::in_callers_transactions;
 use crate::task;
 
 /// When a manual run ends.
@@ -63,7 +63,7 @@ pub(crate) async fn run_manually(
         run.stop.clone(),
         None,
     );
-    let work = task::spawn(with_marks(async move {
+    let work = task::spawn(in_callers_transactions(async move {
         let _listed = listed;
         dispatch_loop.run_to_the_end(until).await
     }));

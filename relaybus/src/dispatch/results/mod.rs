@@ -145,7 +145,7 @@ impl Results {
             }
             Some(Trouble::Conflict) | None => {}
         }
-        let verdict = AfterCrash::mark(judgement.verdict, claimed.attempts);
+        let verdict = AfterCrash::note_attempts(judgement.verdict, claimed.attempts);
         let mut settlement = Settlement::new(claimed.lease, verdict);
         settlement.rest = rest;
         settlement.may_park = judgement.may_park;
