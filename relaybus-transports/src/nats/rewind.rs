@@ -1,6 +1,6 @@
 //! Finds acknowledged messages that the inbox lacks, and stores them again in order.
 //!
-//! A consumer that is ahead of the position proves nothing: another member, or release 0.11.0, may have stored the
+//! A consumer that is ahead of the position proves nothing: another member, or one that kept no position, may have stored the
 //! messages long ago. The only evidence of a loss is a missing event that retention cannot have deleted. A stored event
 //! says nothing about earlier messages, because its message may be a resent copy. So the search examines every message
 //! back to the position, or to the retention's limit.

@@ -13,7 +13,7 @@
 //! | An erasure deletes a dead letter that is being marked | The deletion waits for the commit, so the erasure then finds the event. |
 //! | A requeued delivery dies again | The requeue has ended the mark. The claim counter has changed, so the event gets another id. |
 //! | A delivery that an operator has repeated dies | Its claim counter began anew. If an earlier death has its id, the id gains the time. |
-//! | Release 0.12.0 announces the same death | The event's id derives from the death, so the store keeps the first. |
+//! | An older process announces the same death | The event's id derives from the death, so the store keeps the first. |
 //! | A key is busy, or its event cannot be sealed or stored | The pass announces the page key by key. It skips that key's later deaths too, which keeps their order. |
 //! | A key is always busy | At its end, the pass queues for the busy keys until one wait fails. Each pass begins with another key. |
 //! | The clock has moved back behind the floor | The pass also announces the deaths of the last seconds. |
@@ -49,7 +49,7 @@ const INTERVAL: Duration = Duration::from_secs(5);
 const MIN_PAUSE: Duration = Duration::from_millis(100);
 /// A pass queues for a busy key as long as its death is old, up to this time. It delays the next pass by as much.
 const MAX_QUEUE_WAIT: Duration = Duration::from_secs(3);
-/// How far release 0.12.0 expects its cursor to stay behind the present, for deaths that commit late.
+/// How far older processes expect the stored cursor to stay behind the present, for deaths that commit late.
 const CURSOR_LAG: Duration = Duration::from_secs(600);
 
 pub(super) struct Announcer {

@@ -42,7 +42,7 @@ pub(crate) fn announcement(
     Ok(batch.events.pop())
 }
 
-/// Release 0.12.0 derives the same id from a death, so this format never changes.
+/// Every process must derive the same id from a death, so this format never changes.
 pub(crate) fn announcement_id(dead: &Delivery) -> EventId {
     let handler: u64 = stable_hash(dead.id.handler().as_str());
     // An id can be used again after its event was purged.

@@ -6,8 +6,7 @@
 //! - *A completion commits after the snapshot.* The step has seen the delivery unfinished, and skips it.
 //! - *Another step, a publish, a removal or an erasure changes the event after the snapshot.* The step writes the event's document,
 //!   so it conflicts and is retried.
-//! - *A purge or an erasure has found the event finished.* The step increments the event's counter `g`, which both compare, also in
-//!   release 0.12.0.
+//! - *A purge or an erasure has found the event finished.* The step increments the event's counter `g`, which both compare.
 //! - *A worker repeats the completion of a separate delivery after the step.* The new delivery has the same `_id`, but a
 //!   higher claim counter. Only the completion of an earlier rerun can match, from a worker that is frozen or has lost a response.
 

@@ -2,8 +2,8 @@
 //!
 //! Invariant: a death is announced if the column `announced` equals `updated_at`, which is the time of that death.
 //!
-//! - *A hand-over.* It changes the claim counter but neither time, so the mark stays, also in release 0.12.0.
-//! - *A requeue.* It clears the mark. That of release 0.12.0 does not, but the next death has another time.
+//! - *A hand-over.* It changes the claim counter but neither time, so the mark stays.
+//! - *A requeue.* It clears the mark. A mark that release 0.12.0 has left is harmless, because the next death has another time.
 //! - *A concurrent change.* The mark waits for the row, and then checks its claim counter again. A requeue, a discard and a
 //!   hand-over wait for the mark. A purge leaves the row to the next one.
 

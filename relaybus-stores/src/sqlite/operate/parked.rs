@@ -8,10 +8,10 @@
 //!
 //! The schema's triggers need no special case: they treat a marker as a head that is never due. Later deliveries queue
 //! behind it in `waiting`, and a claim does not read it. If an earlier delivery of the key arrives, the marker waits
-//! behind it like any follower. The repair of due times after a clock jump skips rows with negative `claims`, also in
-//! release 0.2.0. Counts and listings scan past markers, so they read one more row for each parked key.
+//! behind it like any follower. The repair of due times after a clock jump skips rows with negative `claims`.
+//! Counts and listings scan past markers, so they read one more row for each parked key.
 //!
-//! A process that still runs relaybus 0.2.0 leaves the marker behind when it deletes a dead letter. Such a marker is
+//! Release 0.2.0 left the marker behind when it deleted a dead letter. Such a marker is
 //! shown as a pending delivery that is never due, so that an operator can find it and use the admin action `run-now` or
 //! `give-up`.
 

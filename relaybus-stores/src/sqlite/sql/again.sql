@@ -3,8 +3,8 @@
 --
 -- Invariant: an event has at most one delivery for a handler. `deliver_again` holds the write lock, so no delivery can end or
 -- begin between its statements.
--- - A purge or an erasure has selected the event without that lock. Each skips an event whose column `handlers` has changed since,
---   also in release 0.12.0. The list stays the same, so its JSON text gains a space.
+-- - A purge or an erasure has selected the event without that lock. Each skips an event whose column `handlers` has changed since.
+--   The list stays the same, so its JSON text gains a space.
 -- - A worker repeats the first delivery's completion. The new delivery does not belong to its session.
 
 -- name: delivery_facts

@@ -1,8 +1,5 @@
 //! The collection `rate_limits`. Each document limits a handler, or one tenant of a handler, until the time in its
 //! field `until`.
-//!
-//! Rate limits are not stored in the collection `pauses`, because a worker that still runs relaybus 0.2.0 would read
-//! such a document as a permanent pause of the whole handler.
 
 use mongodb::bson::{Document, RawDocument, doc};
 use relaybus::store::{RateLimit, Settlement};

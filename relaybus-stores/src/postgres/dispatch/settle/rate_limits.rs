@@ -1,7 +1,4 @@
 //! The table of rate limits: one row for a handler, or for one of its tenants.
-//!
-//! Rate limits are not stored in `pauses`, because release 0.2.0 would read such a row as a permanent pause of the
-//! whole handler.
 
 use relaybus::store::{RateLimit, Settlement};
 use relaybus::{Result, clock::Timestamp, registry::HandlerId};

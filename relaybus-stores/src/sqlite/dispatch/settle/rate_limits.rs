@@ -1,7 +1,4 @@
 //! The table of rate limits: one row for a handler, or for one of its tenants.
-//!
-//! Rate limits are not stored in the table of operators' pauses, because a worker of release 0.2.0 that shares the file
-//! ignores a pause's tenant and expiry. It would pause the whole handler, forever.
 
 use relaybus::store::{RateLimit, Settlement};
 use relaybus::{Result, clock::Timestamp, registry::HandlerId};
