@@ -4,7 +4,8 @@
 //! transaction has begun with less than a batch, the handler is *filling*: no claim includes it. That ends when one of its
 //! transactions ends, when a claim reports a backlog, or after [`MAX_WAIT`]. An idle handler therefore never waits.
 //!
-//! Gathered events run one after another, so a handler does not fill after a transaction that was slow for its size.
+//! Gathered events run one after another. So a handler does not fill after a transaction that was slow for its size, nor
+//! while a call of `wait_for` waits for it: such callers publish no faster than they are served.
 
 use std::collections::HashMap;
 use std::time::Duration;

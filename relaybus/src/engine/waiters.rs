@@ -22,7 +22,7 @@ use tokio::task::JoinHandle;
 use super::Engine;
 use super::repeated_warning::RepeatedWarning;
 use crate::error::Error;
-use crate::event::OrderingKey;
+use crate::event::{EventId, HandlerId, OrderingKey};
 use crate::observe::AttemptInfo;
 use crate::panics::lock;
 use crate::store::DeliveryId;
@@ -87,6 +87,15 @@ impl Waiters {
                 drop(waiter.results.send(Ok(outcome)));
             }
         }
+    }
+
+    /// Whether a caller is waiting for this handler.
+    pub(crate) fn awaits(&self, handler: &HandlerId) -> bool {
+        let from = DeliveryId::new(handler.clone(), EventId::stored(String::new()));
+        let state = lock(&self.state);
+        let own = (state.by_delivery.range(from..)).take_while(|(id, _)| id.handler() == handler);
+        own.flat_map(|(_, waiters)| waiters)
+            .any(|one| !one.results.is_closed())
     }
 
     /// Returns `all` of the runtime's waiters or the new ones. Returns `None`, which ends the task, if none is left.

@@ -362,6 +362,24 @@ async fn a_backlog_opens_further_transactions_without_waiting_for_each() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn events_do_not_gather_while_a_caller_waits_for_their_handler() {
+    let (bus, calls) = in_a_call(0).await;
+    pass(ms(100)).await;
+    let late = bus.publish_detached(placed("late", 0)).delay(secs(60));
+    let receipt = late.await.unwrap();
+    let publish = async {
+        pass(ms(1)).await;
+        for key in ["a", "b"] {
+            bus.publish_detached(placed(key, 60_000)).await.unwrap();
+            pass(ms(7)).await;
+        }
+        assert_eq!(calls.all(), [1, 1, 1]);
+    };
+    let (waited, ()) = tokio::join!(bus.wait_for(&receipt, "fills", secs(1)), publish);
+    assert_eq!(waited.unwrap(), relaybus::DeliveryOutcome::Pending);
+}
+
+#[tokio::test(start_paused = true)]
 async fn the_events_of_a_slow_handler_do_not_gather() {
     for (first_call, expected) in [(4, [1, 1].as_slice()), (10, &[1, 1, 1])] {
         let (bus, calls) = in_a_call(first_call).await;

@@ -121,8 +121,11 @@ impl Runs {
         let size: usize = batch.map_or(1, |batch| batch.size);
         let slots = self.free().min(self.in_flight.free_of(handler)).max(1);
         let deliveries: usize = runs.iter().map(|(_, run)| run.deliveries.len()).sum();
-        let is_transactional = runs.iter().any(|(active, _)| active.spec.transactional);
-        if is_transactional && deliveries < size && !self.cx.assignment.is_manual {
+        let may_fill = |(active, _): &(ActiveRun, &mut Run)| {
+            active.spec.transactional && !self.cx.engine.waiters.awaits(&active.spec.id)
+        };
+        if deliveries < size && !self.cx.assignment.is_manual && runs.first().is_some_and(may_fill)
+        {
             self.filling.begun(handler, deliveries, self.cx.monotonic());
         }
         let share = size.max(deliveries.div_ceil(slots));
