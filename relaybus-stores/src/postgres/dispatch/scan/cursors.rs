@@ -53,6 +53,8 @@ pub(crate) struct Cursors {
     /// See `ScanPlan::needs_full`. Initially true.
     pub(crate) needs_full: bool,
     pub(crate) has_claimed_keys: bool,
+    /// Whether the last normal cycle has claimed every key that it could find. It does not while busy keys take all slots.
+    is_advancing: bool,
     /// How many rows the next scan of keyed deliveries reads, before that number is scaled up to allow for rows in
     /// other sessions' lanes. It doubles whenever a scan reaches its row limit without finding a claimable key.
     keyed_rows: usize,
@@ -85,6 +87,7 @@ impl Cursors {
         has_more: false,
         needs_full: true,
         has_claimed_keys: false,
+        is_advancing: false,
         keyed_rows: 0,
         find_keys: FindKeys::ByDueTime,
         next_keys: NextKeys {
@@ -252,14 +255,17 @@ impl Cursors {
         found: &HandlerResult,
         cycle: &CycleResult,
     ) -> bool {
+        let (rows, heads) = found.scan.map_or((0, 0), |scan| (scan.rows, scan.heads));
+        // If a claimable key got no slot, the cursor stays in place so that the next scan finds the key again.
+        let is_cut = heads > found.keys;
+        if cycle.pass == Pass::Normal {
+            self.is_advancing = range.rows > 0 && !is_cut;
+        }
         if range.rows == 0 {
             // The keyed deliveries were not scanned, so report that more may be due and leave them to a later cycle.
             return true;
         }
-        let (rows, heads) = found.scan.map_or((0, 0), |scan| (scan.rows, scan.heads));
         let is_full = rows >= range.rows || cycle.is_keyed_cut;
-        // If a claimable key got no slot, the cursor stays in place so that the next scan finds the key again.
-        let is_cut = heads > found.keys;
         if self.find_keys == FindKeys::OneByOne {
             // In this mode, keys are found through the index on keys instead of by this scan, so the cursor does not
             // move. That lookup reports separately whether more deliveries are due.
@@ -305,6 +311,16 @@ impl Cursors {
             is_full.then_some(end)
         };
         self.advance_keyed(next, heads == 0, cycle);
+        let is_plain: bool =
+            self.is_advancing && self.find_keys == FindKeys::ByDueTime && self.mark.is_none();
+        let drains: bool = is_full && !is_cut && found.keys > 0 && !found.has_followers;
+        if cycle.pass == Pass::Sweep && is_plain && drains && self.keyed <= end {
+            // The sweep has reached the normal cursor in a backlog. Each would now reread the rows that the other has claimed.
+            self.swept_keyed = None;
+            if range.from <= self.keyed {
+                self.keyed = end;
+            }
+        }
         is_full || is_cut
     }
 

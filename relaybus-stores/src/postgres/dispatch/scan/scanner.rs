@@ -14,7 +14,8 @@
 //!    the interval before the next sweep doubles. Otherwise a scan that keeps timing out would block the completions
 //!    and lease renewals in the same statement. A sweep of only some handlers does not postpone the next sweep of all.
 //!    A handler that had no slot during a sweep is swept in its next claims. If a turn of a sweep leaves out handlers
-//!    that were swept earlier, or resumes a handler after a pause, normal turns scan them afterwards.
+//!    that were swept earlier, or resumes a handler after a pause, normal turns scan them afterwards. In a backlog of keys
+//!    with one delivery each, a sweep ends at the normal cursor, as long as normal turns advance and so read the rest.
 //! 3. *Rotate through handlers.* A claim scans at most 64 handlers, and takes an equal share, but at least 20
 //!    deliveries, from each. The next turn starts after the handlers that were served.
 //! 4. *Keep full claims cheap.* A claim is *full* if it gets as many runs as its limit allows. While claims are full, a

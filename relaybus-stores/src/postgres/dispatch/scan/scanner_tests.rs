@@ -50,6 +50,17 @@ fn fills(handler: usize) -> impl Fn(&HandlerScan) -> HandlerResult {
     }
 }
 
+/// Results in which the keyed scan is full, ends at `last`, and every row is a key that is claimed.
+fn keys_until(last: i64) -> impl Fn(&HandlerScan) -> HandlerResult {
+    move |scan| {
+        let mut found = followers(scan);
+        if let Some(scan) = &mut found.scan {
+            (scan.last, scan.heads, found.keys) = (cursor(last), scan.rows, scan.rows);
+        }
+        found
+    }
+}
+
 struct Turns(Scanner);
 
 impl Turns {
@@ -157,6 +168,42 @@ fn a_sweep_begins_each_second_and_alternates_with_full_claims() {
     assert_eq!(passes, "nnnsnsns");
     // The sweep continues from its own cursor, not from that of the normal cycles.
     assert_eq!(turns.next(2_001).1.map(|range| range.from), Some(cursor(7)));
+}
+
+#[test]
+fn in_a_backlog_of_single_keys_a_sweep_ends_at_the_normal_cursor() {
+    let mut turns = Turns::begun(1);
+    turns.take(1, keys_until(-500));
+    // Each cycle's kind and where its scan ends. The first sweep cycle finds keys that have committed late.
+    let cycles = [
+        (Pass::Sweep, -600),
+        (Pass::Normal, -400),
+        (Pass::Sweep, -300),
+    ];
+    for (pass, last) in cycles {
+        let (plan, more) = turns.take(1_001, keys_until(last));
+        assert_eq!((plan.pass, more), (pass, true));
+    }
+    for (from, last) in [(-300, -200), (-200, -100)] {
+        let (plan, _) = turns.take(1_002, keys_until(last));
+        let start = plan.handlers[0].keyed.map(|range| range.from);
+        assert_eq!((plan.pass, start), (Pass::Normal, Some(cursor(from))));
+    }
+}
+
+#[test]
+fn a_sweep_continues_through_a_backlog_for_which_normal_cycles_have_no_slot() {
+    let mut turns = Turns::begun(1);
+    turns.take(1, keys_until(-500));
+    let cut = |scan: &HandlerScan| HandlerResult {
+        keys: 0,
+        ..keys_until(-400)(scan)
+    };
+    turns.take(2, cut);
+    for last in [-300, -200, -100] {
+        assert_eq!(turns.take(1_001, keys_until(last)).0.pass, Pass::Sweep);
+        assert_eq!(turns.take(1_001, cut).0.pass, Pass::Normal);
+    }
 }
 
 #[test]
