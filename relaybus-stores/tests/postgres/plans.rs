@@ -159,6 +159,29 @@ async fn no_hot_path_statement_scans_a_whole_table() {
     store.parts().backend.close().await.unwrap();
 }
 
+/// The planner expects ten rows from an array, so it may compare a statement's deliveries pair by pair.
+#[tokio::test]
+async fn claims_and_backfills_do_not_join_their_deliveries_in_nested_loops() {
+    let schema = Schema::new();
+    let store = schema.builder().build().unwrap();
+    store.setup().await.unwrap();
+    let mut session = connect().await;
+    run(&mut session, SESSION.to_owned()).await;
+    let texts = store.texts();
+    for name in ["turn", "turn_marked", "add_handlers"] {
+        let (_, text) = texts.iter().find(|(other, _)| other == name).unwrap();
+        let steps = plan(&mut session, name, text).await;
+        let is_pairwise = |[filter, outer, inner]: &[String; 3]| {
+            filter.contains("Join Filter")
+                && outer.contains("CTE Scan")
+                && inner.contains("CTE Scan")
+        };
+        let found = steps.array_windows().any(is_pairwise);
+        assert!(!found, "`{name}`:\n{}", steps.join("\n"));
+    }
+    store.parts().backend.close().await.unwrap();
+}
+
 fn indent(step: &str) -> usize {
     step.len() - step.trim_start().len()
 }

@@ -9,6 +9,7 @@
 -- normally an invalid ctid, which makes the statement look the row up by owner (see `lease/row_location.rs`).
 
 -- name: delete_done
+-- The primary key would be as fast, but it may be missing. The indexes by due time cost twice as much per row.
 DELETE FROM {deliveries} d USING unnest(:done_at::tid[], :done_ids::bigint[], :done_claims::int[]) AS t(at, id, claims)
   -- `+ 0` keeps the planner from using the primary key, because the lookup by ctid is cheaper.
   WHERE d.ctid = t.at AND d.id + 0 = t.id AND d.claims = t.claims AND NOT d.dead
@@ -185,10 +186,11 @@ LIMIT :keyed_limit::int
     JOIN unnest(:handlers::smallint[], :slots::int[]) AS s(h, slots) ON s.h = y.handler WHERE y.hn <= s.slots) z
   WHERE z.rn <= :limit::int
 ), weighed AS MATERIALIZED (
-  -- weighed: the deliveries of the chosen runs, each with the total size of the events before it.
+  -- weighed: the deliveries of the chosen runs, each with the total size of the events before it. The unkeyed ones are
+  -- looked up in an array, because a join with them would be planned as a nested loop.
   SELECT p.*, sum(p.size) OVER (ORDER BY p.rn, p.pos ROWS BETWEEN UNBOUNDED PRECEDING AND 1 PRECEDING) AS before FROM (
-    SELECT c.rn, 1::bigint AS pos, u.id, u.event_id, u.handler, u.key, u.sequence, u.lane, u.attempts, u.claims, u.available_at, u.size, u.tid
-    FROM chosen c JOIN unkeyed u ON u.id = c.id
+    SELECT u.rn, 1::bigint AS pos, u.id, u.event_id, u.handler, u.key, u.sequence, u.lane, u.attempts, u.claims, u.available_at, u.size, u.tid
+    FROM (SELECT *, array_position(ARRAY(SELECT id FROM chosen ORDER BY rn), id)::bigint AS rn FROM unkeyed OFFSET 0) u WHERE u.rn IS NOT NULL
     UNION ALL
     SELECT c.rn, r.pos, r.id, r.event_id, r.handler, r.key, r.sequence, r.lane, r.attempts, r.claims, r.available_at, r.size, r.tid
     FROM chosen c JOIN runs r ON r.handler = c.handler AND r.key = c.key) p
