@@ -10,13 +10,14 @@ use relaybus::store::EventStore;
 use relaybus::store::{CommitError, HandleOf, StoreTransaction, TransactionOptions, WakeUp};
 use relaybus_stores::PostgresStore;
 use relaybus_stores::postgres::{PostgresStoreBuilder, WakeUpMode};
-use sqlx::postgres::{PgConnectOptions, PgPoolOptions};
+use sqlx::postgres::{PgConnectOptions, PgPoolOptions, PgSslMode};
 use sqlx::{AssertSqlSafe, Connection, Executor, SqlSafeStr};
 use tokio::sync::Notify;
 
 use crate::kit::{self, LEASE, Schema, SchemaFactory, Worker, at, completions, fresh, ids, named};
 use crate::log::Warnings;
-use relaybus_servers::pgbouncer::Pooler;
+use relaybus_servers::pgbouncer::{Pooler, with_prepared_statements};
+use relaybus_servers::{Folder, Proxy};
 
 /// The PgBouncer setting that ignores the startup parameters which the store's connections send.
 pub const IGNORING: &str = "ignore_startup_parameters = extra_float_digits,options";
@@ -141,6 +142,66 @@ async fn a_publish_after_a_manual_commit_never_runs_another_clients_prepared_sta
     }
     let calls = direct.fetch_all(sql("TABLE {calls}")).await.unwrap();
     assert_eq!(calls.len(), 0);
+}
+
+#[tokio::test]
+async fn a_publish_sends_one_commit_and_a_separate_check_only_without_named_statements() {
+    assert_eq!(commits_and_checks_of_ten_publishes(100).await, [10, 0]);
+    assert_eq!(commits_and_checks_of_ten_publishes(0).await, [10, 10]);
+}
+
+/// Uses a pooler that supports prepared statements. Also asserts that a publish in an ended transaction stores nothing.
+async fn commits_and_checks_of_ten_publishes(cache: usize) -> [usize; 2] {
+    let (schema, folder) = (Schema::new(), Folder::new("pgbouncer").unwrap());
+    let program = with_prepared_statements(folder.path()).unwrap();
+    let (server, files) = (kit::options(), folder.path().join("pooler"));
+    let server = (server.get_host(), server.get_port());
+    let settings = format!("{IGNORING}\nmax_prepared_statements = 200");
+    let pooler = Pooler::start(&program, &files, server, &settings).unwrap();
+    let counts: Arc<[AtomicUsize; 2]> = Arc::default();
+    let counted = Arc::clone(&counts);
+    let count = move |message: &[u8]| {
+        let text = String::from_utf8_lossy(message);
+        for (count, part) in counted.iter().zip(["COMMIT", "IS DISTINCT FROM 'open'"]) {
+            count.fetch_add(usize::from(text.contains(part)), Ordering::Relaxed);
+        }
+        false
+    };
+    let proxy = Proxy::for_postgres(&format!("127.0.0.1:{}", pooler.port()), count).unwrap();
+    let options = kit::options().host("127.0.0.1").port(proxy.port());
+    let options = options.ssl_mode(PgSslMode::Disable);
+    let store = PostgresStore::with_options(options.statement_cache_capacity(cache))
+        .schema(&schema.name)
+        .wake_up(WakeUpMode::Poll)
+        .build()
+        .unwrap();
+    store.setup().await.unwrap();
+    let publish = async |id: &str, sql: &'static str| {
+        let mut tx = store.begin(&TransactionOptions::default()).await.unwrap();
+        tx.execute(sqlx::query("SELECT 1")).await.unwrap();
+        tx.execute(sql).await.unwrap();
+        store
+            .append(tx.handle(), &named(&[id], None, at(0)))
+            .await?;
+        tx.commit().await.unwrap();
+        Ok::<(), relaybus::Error>(())
+    };
+    publish("first", "SELECT 1").await.unwrap();
+    let read = || counts.each_ref().map(|one| one.swap(0, Ordering::Relaxed));
+    read();
+    for number in 0..10 {
+        publish(&number.to_string(), "SELECT 1").await.unwrap();
+    }
+    let sent: [usize; 2] = read();
+
+    for end in ["COMMIT", "ROLLBACK", "COMMIT; BEGIN"] {
+        let error = publish("late", end).await.unwrap_err();
+        assert_eq!(error.code(), "RELAYBUS_TRANSACTION_ENDED", "{end}: {error}");
+    }
+    let events = AssertSqlSafe(format!("TABLE \"{}\".relaybus_events", schema.name));
+    let stored = kit::connect().await.fetch_all(events).await.unwrap();
+    assert_eq!(stored.len(), 11);
+    sent
 }
 
 #[tokio::test]

@@ -13,7 +13,8 @@
 //!   for the caller's.
 //!
 //! So a publish through a pooler first checks for an open transaction in a single round trip. If there is one, the
-//! pooler keeps the same server connection for the statements that follow.
+//! pooler keeps the same server connection for the statements that follow. Neither reason applies to a named statement
+//! that checks the store's marker, so the store's own sqlx transactions skip that round trip if they prepare statements.
 
 use relaybus::store::NewEvent;
 use relaybus::{Error, Result};
@@ -49,11 +50,13 @@ pub(crate) enum Required {
 impl Publisher {
     /// Makes sure that a publish cannot commit outside the caller's transaction. Returns the check that the inserting
     /// statement must make for that. If the client does not know of an open transaction, or a connection pooler may be
-    /// in use, this first sends a probe statement that fails if no transaction is open.
+    /// in use, this first sends a probe statement that fails if no transaction is open. `is_prepared` says whether the
+    /// inserting statement will be prepared.
     pub(crate) async fn require_open(
         &self,
         handle: &mut PgHandle<'_>,
         first: Option<&NewEvent>,
+        is_prepared: bool,
     ) -> Result<Required> {
         // Whether a connection pooler in transaction mode can be ruled out. `keeps_sessions` shows that the store's own
         // connections use no such pooler. The application's connections might still use one, and the store takes
@@ -84,6 +87,12 @@ impl Publisher {
                 if !connection.is_in_transaction() =>
             {
                 return Err(Error::transaction_ended(None));
+            }
+            // sqlx names a prepared statement only if the connection has a cache.
+            Kind::StoreSqlx(connection, _) | Kind::AppSqlx(connection)
+                if is_prepared && connection.cached_statements_size() > 0 =>
+            {
+                return Ok(Required::Marker);
             }
             _ if is_direct => return Ok(Required::Marker),
             _ => (Required::Marker, CHECK_MARKER),

@@ -112,7 +112,8 @@ impl Publisher {
         batch: &AppendBatch,
         first: &NewEvent,
     ) -> Result<Appended> {
-        let required: Required = self.require_open(handle, Some(first)).await?;
+        let prepared: bool = self.db.connections.prepared();
+        let required: Required = self.require_open(handle, Some(first), prepared).await?;
         // Reject a publish that would wait forever, because it is called from inside another transaction that has
         // locked one of its keys or ids. The check needs to know which transaction is publishing, so it runs only if
         // the handle has the store's transaction state. A plain connection could be the enclosing transaction's own

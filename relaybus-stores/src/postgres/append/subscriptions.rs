@@ -39,7 +39,7 @@ impl Publisher {
         let Some(first) = batch.events.first() else {
             return Ok(None);
         };
-        self.require_open(&mut handle, Some(first)).await?;
+        self.require_open(&mut handle, Some(first), false).await?;
         let access: Rows = self
             .rows_in(
                 &mut handle,

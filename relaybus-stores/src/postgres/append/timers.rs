@@ -138,9 +138,9 @@ impl Publisher {
     ) -> Result<Rows> {
         handle.begin_call()?;
         let running = async {
-            let required: Required = self.require_open(handle, call.event).await?;
-            call.values.push("required", PgValue::Int2(required as i16));
             let prepared: bool = call.prepares && self.db.connections.prepared();
+            let required: Required = self.require_open(handle, call.event, prepared).await?;
+            call.values.push("required", PgValue::Int2(required as i16));
             let result = handle.run_as(
                 call.statement,
                 &call.values,

@@ -15,7 +15,12 @@ pub(crate) async fn begin(connection: &mut PgConnection, statement: SqlStr) -> s
     PgTransactionManager::begin(connection, Some(statement)).await
 }
 
-/// Commits the transaction of [`begin`].
+/// The number of open transactions that sqlx knows of. Above 1, [`commit`] would only release a savepoint.
+pub(crate) fn depth(connection: &PgConnection) -> usize {
+    PgTransactionManager::get_transaction_depth(connection)
+}
+
+/// Commits the transaction of [`begin`], unless that is done already.
 pub(crate) async fn commit(connection: &mut PgConnection) -> sqlx::Result<()> {
     PgTransactionManager::commit(connection).await
 }

@@ -72,6 +72,8 @@ const IN_SAVEPOINT: &str = "25001";
 /// at `BEGIN`: the declaration takes a snapshot, after which a handler could no longer set the isolation level.
 const FORBID_COMMIT: &str = "DECLARE relaybus_shared CURSOR WITH HOLD FOR SELECT current_setting('relaybus.transaction_has_ended')";
 const ALLOW_COMMIT: &str = "CLOSE relaybus_shared";
+/// Ends a transaction whose connection is neither guarded nor used again.
+pub(super) const COMMIT_AND_CHAIN: &str = "COMMIT AND CHAIN";
 /// How long a guarded chain may override the read-only default, and with it an operator's write freeze.
 const MAX_OVERRIDE: Duration = Duration::from_millis(400);
 
@@ -320,7 +322,7 @@ pub(crate) async fn commit_after<T: Commits>(
     let from_commit: &[&str] = match begin {
         Some(begin) => &["COMMIT", begin],
         None if state.is_guarded => &["COMMIT", "BEGIN"],
-        None => &["COMMIT AND CHAIN"],
+        None => &[COMMIT_AND_CHAIN],
     };
     let sent_at = instant();
     let sent = send(&mut transaction, &before, from_commit).await;

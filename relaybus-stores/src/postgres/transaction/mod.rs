@@ -47,7 +47,8 @@ use sqlx::postgres::PgConnection;
 use sqlx::{AssertSqlSafe, Connection};
 
 use self::commit::{
-    Chain, CommitOutcome, CommitState, Commits, check_open, commit_after, protect_writes,
+    COMMIT_AND_CHAIN, Chain, CommitOutcome, CommitState, Commits, check_open, commit_after,
+    protect_writes,
 };
 use self::pooled_transaction::{GUARD, PooledTransaction};
 use self::reuse::ReusableConnections;
@@ -56,6 +57,7 @@ use super::connection::checkout::Checkout;
 use super::connection::handle::{Kind, PgHandle, PostgreSql};
 use super::connection::own_locks::OwnLocks;
 use super::connection::silence::Origin;
+use super::connection::sqlx_internals;
 use super::db::Db;
 use crate::postgres::background::{run_to_completion, timeout};
 use crate::postgres::error::{RunError, store_error};
@@ -307,6 +309,20 @@ impl Commits for PgTransaction {
     }
 
     async fn send(&mut self, before: &[&str], from_commit: &[&str]) -> CommitOutcome {
+        let failed = |error: RunError| CommitOutcome::Failed {
+            is_in_doubt: error.is_connection_lost(),
+            error,
+        };
+        if before.is_empty()
+            && from_commit == [COMMIT_AND_CHAIN]
+            && sqlx_internals::depth(self) == 1
+        {
+            // sqlx's own `COMMIT` leaves no empty transaction, whose end would cost another round trip.
+            return match sqlx_internals::commit(self).await.map_err(RunError::Sqlx) {
+                Ok(()) => CommitOutcome::Committed { is_usable: true },
+                Err(error) => failed(error),
+            };
+        }
         let (mut finished, mut failure) = (0, None);
         let text = [before, from_commit].concat().join("; ");
         let mut results = sqlx::raw_sql(AssertSqlSafe(text)).execute_many(self.connection());
@@ -318,10 +334,7 @@ impl Commits for PgTransaction {
         }
         let is_usable: bool = failure.is_none();
         match failure {
-            Some(error) if finished <= before.len() => {
-                let is_in_doubt: bool = error.is_connection_lost();
-                CommitOutcome::Failed { error, is_in_doubt }
-            }
+            Some(error) if finished <= before.len() => failed(error),
             _ => CommitOutcome::Committed { is_usable },
         }
     }

@@ -1,5 +1,6 @@
 //! A database of its own for each test, with a client and a bus on it.
 
+use std::cell::Cell;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::SeqCst;
 use std::time::{Duration, Instant};
@@ -63,9 +64,18 @@ pub(crate) fn server_url() -> String {
 
 /// Starts a proxy that loses the response to a commit when a handler asks for that.
 fn start_proxy(server: &str, script: Arc<Script>) -> Proxy {
+    thread_local! {
+        /// Whether the thread's connection is in a transaction of the bus. Other transactions also send a plain `COMMIT`.
+        static IS_OPEN: Cell<bool> = const { Cell::new(false) };
+    }
     let loses_response = move |message: &[u8]| -> bool {
         let text = String::from_utf8_lossy(message);
-        (text.contains("COMMIT AND CHAIN\0") || text.contains("COMMIT; BEGIN"))
+        let is_plain_commit =
+            text.contains("COMMIT") && IS_OPEN.take() && text.ends_with("COMMIT\0");
+        if text.contains("SET LOCAL relaybus.transaction") {
+            IS_OPEN.set(true);
+        }
+        (is_plain_commit || text.contains("COMMIT AND CHAIN\0") || text.contains("COMMIT; BEGIN"))
             && script.loses_commit_response.swap(false, SeqCst)
     };
     Proxy::for_postgres(server, loses_response).unwrap()
