@@ -203,7 +203,7 @@ const PARTS: &[Part] = &[
     },
     Part {
         name: "drills",
-        checks: "The larger examples, the dashboard in a browser, slower incident drills, deployments, and optional features on MongoDB",
+        checks: "The larger examples, the dashboard in a browser, slower incident drills, deployments, the memory of admin reads, and optional features on MongoDB",
         tests: &[
             ("quickstart", ""),
             ("mail", ""),
@@ -214,6 +214,8 @@ const PARTS: &[Part] = &[
             ("features", "changes::"),
             ("features", "mongodb::"),
             ("features", "postgres::the_simulation_"),
+            ("features", "postgres::no_admin_read_takes_"),
+            ("features", "sqlite::no_admin_read_takes_"),
         ],
         run: |tests, tally| Servers::start(&["mongodb"])?.run(tests, tally),
     },
