@@ -568,7 +568,7 @@ async fn abandoned_deliveries_run_again_when_their_lease_has_ended() {
     assert_eq!(
         again.all(),
         [2],
-        "an attempt is counted: nobody knows how the first one ended"
+        "the first attempt counts, because its outcome is unknown"
     );
     next.stop().await.unwrap();
 }

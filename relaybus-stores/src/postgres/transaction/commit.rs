@@ -72,7 +72,7 @@ const IN_SAVEPOINT: &str = "25001";
 /// at `BEGIN`: the declaration takes a snapshot, after which a handler could no longer set the isolation level.
 const FORBID_COMMIT: &str = "DECLARE relaybus_shared CURSOR WITH HOLD FOR SELECT current_setting('relaybus.transaction_has_ended')";
 const ALLOW_COMMIT: &str = "CLOSE relaybus_shared";
-/// Ends a transaction whose connection is neither guarded nor used again.
+/// Commits an unguarded transaction that no handler's transaction follows.
 pub(super) const COMMIT_AND_CHAIN: &str = "COMMIT AND CHAIN";
 /// How long a guarded chain may override the read-only default, and with it an operator's write freeze.
 const MAX_OVERRIDE: Duration = Duration::from_millis(400);
