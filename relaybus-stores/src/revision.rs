@@ -18,7 +18,7 @@ use relaybus::{Error, Result};
 /// The schema revision that this release of the code implements.
 pub(crate) const REVISION: i64 = 6;
 /// The *minimum reader* that `setup` stores: the oldest revision of the code that may start on the store.
-pub(crate) const MINIMUM_READER: i64 = 5;
+pub(crate) const MINIMUM_READER: i64 = 6;
 /// The revision of release 0.2.0. A store with a lower `version` has no valid `revision`.
 pub(crate) const FIRST_RECORDED: i64 = 3;
 

@@ -29,11 +29,11 @@ async fn setup_adds_a_missing_schema_revision() {
     collection(&store, "relaybus_meta").drop().await.unwrap();
     store.parts().backend.verify().await.unwrap();
     tokio::try_join!(store.setup(), store.setup(), store.setup()).unwrap();
-    assert_eq!(marker(&store).await, (5, 6));
+    assert_eq!(marker(&store).await, (6, 6));
 
     set(&store, doc! { "version": 3_i64 }).await;
     store.setup().await.unwrap();
-    assert_eq!(marker(&store).await, (5, 6));
+    assert_eq!(marker(&store).await, (6, 6));
 }
 
 #[derive(relaybus::Event, serde::Serialize, serde::Deserialize)]
@@ -86,7 +86,7 @@ async fn a_newer_schema_revision_is_accepted_until_it_raises_the_minimum_reader(
     store.db().run_command(create).await.unwrap();
     store.setup().await.unwrap();
     store.parts().backend.verify().await.unwrap();
-    assert_eq!(marker(&store).await, (5, 9));
+    assert_eq!(marker(&store).await, (6, 9));
 
     set(&store, doc! { "version": 9_i64 }).await;
     for rejected in [store.setup().await, store.parts().backend.verify().await] {

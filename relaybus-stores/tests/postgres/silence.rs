@@ -10,6 +10,7 @@ use relaybus_servers::Proxy;
 use relaybus_stores::PostgresStore;
 use sqlx::postgres::{PgConnectOptions, PgSslMode};
 use sqlx::{AssertSqlSafe, Executor};
+use tokio::sync::Mutex;
 
 use crate::ledger::{Books, Ledger, entry, in_time, pause_seconds, until, without_timeouts};
 use crate::outage::Server;
@@ -63,6 +64,13 @@ async fn work_resumes_after_a_connection_hangs_at_any_round_trip() {
     tokio::join!(join_all(cases), queries, pauses, lock, commit);
 }
 
+/// The cases share one task. If they all set up at once on a busy machine, it would not complete a login within the pool's timeout.
+async fn in_turn<T>(setup: impl Future<Output = T>) -> T {
+    static TURN: Mutex<()> = Mutex::const_new(());
+    let _turn = TURN.lock().await;
+    Box::pin(setup).await
+}
+
 #[derive(relaybus::Event, serde::Serialize, serde::Deserialize)]
 #[event("silence.committed.v1")]
 struct Committed;
@@ -77,10 +85,10 @@ async fn commits(_: &Committed, tx: &mut sqlx::PgConnection) -> sqlx::Result<()>
 async fn a_handler_that_has_committed_is_not_taken_for_lost(options: PgConnectOptions) {
     let store = PostgresStore::with_options(options).build().unwrap();
     let pool = store.pool().clone();
-    pool.execute("CREATE TABLE effects ()").await.unwrap();
     let bus = relaybus::RelayBus::builder(store).handlers(relaybus::handlers![commits]);
     let bus = bus.build().unwrap();
-    bus.start().await.unwrap();
+    in_turn(bus.start()).await.unwrap();
+    pool.execute("CREATE TABLE effects ()").await.unwrap();
     bus.publish_detached(Committed).await.unwrap();
     let effects = async || {
         pool.execute("SELECT FROM effects")
@@ -109,7 +117,8 @@ async fn resumes(options: PgConnectOptions, call: Call, round_trip: usize, deliv
     // With one connection, nothing resumes unless the silent one leaves the pool.
     let store = PostgresStore::with_options(options.port(proxy.port())).max_connections(1);
     let dispatcher = DispatcherOptions::default().enabled(call == Call::Attempt);
-    let ledger = Ledger::start(store, |bus| without_timeouts(bus).dispatcher(dispatcher)).await;
+    let ledger = Ledger::start(store, |bus| without_timeouts(bus).dispatcher(dispatcher));
+    let ledger = in_turn(ledger).await;
     // Prepare the statements.
     ledger.publish(entry("first", 1)).await.unwrap();
     if call == Call::Attempt {
@@ -153,7 +162,11 @@ async fn resumes(options: PgConnectOptions, call: Call, round_trip: usize, deliv
 
 async fn a_publish_waits_for_its_key(options: PgConnectOptions) {
     let books = Books::create(options.clone()).await;
-    let ledger = Ledger::start(PostgresStore::with_options(options), without_timeouts).await;
+    let ledger = in_turn(Ledger::start(
+        PostgresStore::with_options(options),
+        without_timeouts,
+    ))
+    .await;
     let mut holder = ledger.pool.begin().await.unwrap();
     ledger
         .bus
@@ -179,11 +192,8 @@ async fn slow_handlers_share_their_questions(options: PgConnectOptions, query: &
         false
     };
     let proxy = Proxy::for_postgres(&format!("127.0.0.1:{}", options.get_port()), count).unwrap();
-    let ledger = Ledger::start(
-        PostgresStore::with_options(options.port(proxy.port())),
-        without_timeouts,
-    )
-    .await;
+    let store = PostgresStore::with_options(options.port(proxy.port()));
+    let ledger = in_turn(Ledger::start(store, without_timeouts)).await;
     for key in 0..10 {
         ledger
             .publish(entry(key, 1).running(query, pause))

@@ -119,7 +119,7 @@ async fn a_long_reader_delays_the_upgrade_but_not_publishers() {
 
     end(reader).await;
     setup.await.unwrap().unwrap();
-    assert_eq!(marker(&desk, "version").await, 5);
+    assert_eq!(marker(&desk, "version").await, 6);
     assert_eq!(marker(&desk, "revision").await, 6);
     assert_eq!(indexes(&desk).await, (13, 0));
     let filled = "SELECT count(*) FROM @deliveries WHERE updated_at IS NOT NULL";
@@ -417,7 +417,7 @@ async fn a_worker_runs_without_write_access_to_the_meta_table() {
     desk.run(&format!("GRANT INSERT, UPDATE ON @meta TO {role}"))
         .await;
     store.complete_setup().await.unwrap();
-    assert_eq!(marker(&desk, "version").await, 5);
+    assert_eq!(marker(&desk, "version").await, 6);
     store.parts().backend.close().await.unwrap();
     desk.run(&format!("DROP OWNED BY {role}; DROP ROLE {role}"))
         .await;

@@ -168,7 +168,7 @@ async fn unknown_columns_and_indexes_are_accepted_only_with_a_newer_schema_revis
     let store = open(&path).await;
     store.setup().await.unwrap();
     assert_eq!(number(&path, REVISION).await, 10);
-    assert_eq!(number(&path, MINIMUM_READER).await, 5);
+    assert_eq!(number(&path, MINIMUM_READER).await, 6);
     let batch = fresh(1, 3, |_| Some("k".to_owned()), at(0));
     store.parts().outbox.append_alone(&batch).await.unwrap();
     let mut worker = Worker::new(&store, at(0)).await;
@@ -195,7 +195,7 @@ async fn setup_raises_the_minimum_reader_and_ended_sessions_leave_no_record() {
     let lower = "UPDATE relaybus_meta SET value = '3' WHERE name = 'schema_version'";
     execute(&path, lower.to_owned()).await;
     store.setup().await.unwrap();
-    assert_eq!(number(&path, MINIMUM_READER).await, 5);
+    assert_eq!(number(&path, MINIMUM_READER).await, 6);
     let ended = Worker::new(&store, at(0)).await;
     ended.session.close(at(0)).await.unwrap();
     Worker::new(&store, at(0)).await;

@@ -190,7 +190,6 @@ pub(crate) enum Stage {
     Cancelling,
     /// Only release 0.12.0 writes this stage of an erasure.
     CancellingTimers,
-    /// Release 0.12.0 cannot read this stage, so it cannot continue the erasure by its own rules.
     Erasing,
 }
 

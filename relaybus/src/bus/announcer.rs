@@ -1,6 +1,6 @@
 //! Publishes a [`DeadLettered`] event for each dead letter in the store.
 //!
-//! A delivery can die in a worker, in a store's claim, by an operator's action, or in a process of an older release. So no
+//! A delivery can die in a worker, in a store's claim, or by an operator's action. So no
 //! write publishes the announcement. The dead letter is its own outbox row, and every bus that takes the type makes *passes*
 //! over those that are not marked as announced. `store::announced` says how far back a pass begins.
 //!
@@ -13,7 +13,7 @@
 //! | An erasure deletes a dead letter that is being marked | The deletion waits for the commit, so the erasure then finds the event. |
 //! | A requeued delivery dies again | The requeue has ended the mark. The claim counter has changed, so the event gets another id. |
 //! | A delivery that an operator has repeated dies | Its claim counter began anew. If an earlier death has its id, the id gains the time. |
-//! | An older process announces the same death | The event's id derives from the death, so the store keeps the first. |
+//! | A death has its event but no mark, as release 0.12.0 leaves it | The event's id derives from the death, so the pass only marks it. |
 //! | A key is busy, or its event cannot be sealed or stored | The pass announces the page key by key. It skips that key's later deaths too, which keeps their order. |
 //! | A key is always busy | At its end, the pass queues for the busy keys until one wait fails. Each pass begins with another key. |
 //! | The clock has moved back behind the floor | The pass also announces the deaths of the last seconds. |
@@ -37,7 +37,7 @@ use crate::publish::firing::{
 };
 use crate::publish::{announcement, announcement_id};
 use crate::reports::MINUTE;
-use crate::store::announced::Announced;
+use crate::store::announced;
 use crate::store::operate::bodies::{EVENTS_AT_ONCE as PAGE, read_one};
 use crate::store::operate::{Delivery, EventSearch, Existing, Listing};
 use crate::store::timers::begin_for_timers;
@@ -49,16 +49,14 @@ const INTERVAL: Duration = Duration::from_secs(5);
 const MIN_PAUSE: Duration = Duration::from_millis(100);
 /// A pass queues for a busy key as long as its death is old, up to this time. It delays the next pass by as much.
 const MAX_QUEUE_WAIT: Duration = Duration::from_secs(3);
-/// How far older processes expect the stored cursor to stay behind the present, for deaths that commit late.
-const CURSOR_LAG: Duration = Duration::from_secs(600);
 
 pub(super) struct Announcer {
     /// Publishes the announcements.
     engine: Arc<Engine>,
     /// Asks for a pass before the next regular one.
     wake: Arc<Notify>,
-    /// The stored times once they are read, and the number of passes. The lock lets one pass run at a time.
-    memory: Mutex<(Option<Announced>, usize)>,
+    /// The floor once it is read, and the number of passes. The lock lets one pass run at a time.
+    memory: Mutex<(Option<Timestamp>, usize)>,
 }
 
 impl Announcer {
@@ -87,19 +85,19 @@ impl Announcer {
 
     /// Fixes the time from which deaths are announced, before the bus can cause one.
     pub(super) async fn begin(&self) -> Result {
-        self.loaded(&mut self.memory.lock().await.0).await.map(drop)
+        self.floor(&mut self.memory.lock().await.0).await.map(drop)
     }
 
     /// The first bus in a store begins at the present, so that earlier deaths are not announced.
-    async fn loaded<'t>(&self, times: &'t mut Option<Announced>) -> Result<&'t mut Announced> {
-        if let Some(times) = times {
-            return Ok(times);
+    async fn floor(&self, known: &mut Option<Timestamp>) -> Result<Timestamp> {
+        if let Some(floor) = *known {
+            return Ok(floor);
         }
         let store = self.engine.store.state();
         let initial: Timestamp =
             (self.engine.time.asked_now().await?).before(Duration::from_secs(1));
         (store.save(StateKind::Announced, "", &initial, Existing::Keep)).await?;
-        Ok(times.insert(Announced::read(store, initial).await?))
+        Ok(*known.insert(announced::floor(store, initial).await?))
     }
 
     /// Announces the new deaths, and returns whether there were any. It returns the error of a skipped death only if
@@ -111,21 +109,19 @@ impl Announcer {
     }
 
     async fn pass(&self) -> Result<Pass<'_>> {
-        let (engine, (times, passes)) = (&*self.engine, &mut *self.memory.lock().await);
-        let (times, now) = (self.loaded(times).await?, engine.time.asked_now().await?);
+        let (engine, (known, passes)) = (&*self.engine, &mut *self.memory.lock().await);
+        let (floor, now) = (self.floor(known).await?, engine.time.asked_now().await?);
         let mut pass = Pass {
             engine,
             now,
             skipped_keys: HashSet::new(),
             busy: Vec::new(),
-            cursor: now.before(CURSOR_LAG),
             error: None,
             has_progressed: false,
         };
-        pass.announce_from(times.floor).await?;
+        pass.announce_from(floor).await?;
         *passes = passes.wrapping_add(1);
         pass.queue_for_keys(*passes, &self.wake).await?;
-        times.advance(engine.store.state(), pass.cursor).await?;
         Ok(pass)
     }
 }
@@ -136,8 +132,6 @@ struct Pass<'a> {
     skipped_keys: HashSet<OrderingKey>,
     /// The earliest deaths of each busy key.
     busy: Vec<Vec<Death>>,
-    /// No skipped death is earlier.
-    cursor: Timestamp,
     /// Why the first death was skipped. A short wait for a key is normal, and is no error.
     error: Option<Error>,
     has_progressed: bool,
@@ -251,7 +245,6 @@ impl Pass<'_> {
 
     fn skip(&mut self, dead: &Delivery, key: Option<OrderingKey>, error: Error) {
         let died_at: Timestamp = dead.died_at.unwrap_or(dead.due_at);
-        self.cursor = self.cursor.min(died_at);
         self.skipped_keys.extend(key);
         if !is_contention(&error) || self.now.since(died_at) > MINUTE {
             self.error.get_or_insert(error);

@@ -70,7 +70,7 @@ impl Setting {
     }
 }
 
-/// A setting, and the bus that recorded it last. Older processes ignore a short setting that has not been renewed.
+/// A setting, and the bus that recorded it last.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct Record {

@@ -36,9 +36,9 @@ pub enum StateKind {
     Retention = 9,
     /// How far a transport has read a destination.
     Position = 10,
-    /// The time up to which dead letters have been announced.
+    /// The time before which no death is announced, unless [`AnnouncedFloor`](Self::AnnouncedFloor) has an earlier one.
     Announced = 11,
-    /// The time before which no death is announced.
+    /// That earlier time, which only release 0.13.0 writes.
     AnnouncedFloor = 12,
     /// A delivery whose handler erases its own key.
     Erasure = 13,

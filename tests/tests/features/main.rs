@@ -134,7 +134,7 @@ macro_rules! on {
             announcements::a_hand_over_repeats_no_announcement
             announcements::a_key_that_cannot_be_sealed_delays_only_its_own_announcements
             announcements::a_page_of_deaths_takes_one_transaction_and_is_not_read_again
-            announcements::the_floor_and_the_cursor_serve_both_releases
+            announcements::the_floor_of_an_earlier_release_is_kept
             announcements::a_failed_alert_parks_its_key_only_on_request
             give_up::giving_up_keeps_the_order_of_a_handler_that_parks
             dead_letters::every_death_is_announced_once_among_several_buses

@@ -9,7 +9,7 @@ use crate::dead_lettered::DeadLettered;
 use crate::error::Result;
 use crate::event::Event;
 use crate::reports::{HandlerReport, MINUTE, WorkerReport};
-use crate::store::announced::Announced;
+use crate::store::announced;
 use crate::store::operate::Listing;
 
 const DETAIL: &str = "Later deaths with its ordering key wait for it, and other keys do not. The log of a worker that takes \
@@ -26,8 +26,8 @@ impl Admin {
         {
             return Ok(Vec::new());
         }
-        let times: Announced = Announced::read(self.store.state(), scene.now).await?;
-        let oldest = self.first_of(Listing::Unannounced(times.floor), 1).await?;
+        let floor = announced::floor(self.store.state(), scene.now).await?;
+        let oldest = self.first_of(Listing::Unannounced(floor), 1).await?;
         let problem = oldest.iter().find_map(|dead| {
             let wait = scene.now.since(dead.died_at?);
             let (id, span) = (&dead.id, rough_span(wait));

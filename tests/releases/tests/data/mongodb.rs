@@ -66,6 +66,11 @@ async fn data_of_0_12_0_survives_the_upgrade() {
     check("0.12.0").await;
 }
 
+#[tokio::test]
+async fn data_of_0_13_0_survives_the_upgrade() {
+    check("0.13.0").await;
+}
+
 async fn check(release: &str) {
     let server = SERVICE.shared().unwrap();
     let upgraded = empty(&server, release, "upgraded").await;

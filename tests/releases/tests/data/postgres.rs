@@ -84,6 +84,11 @@ async fn data_of_0_12_0_survives_the_upgrade() {
     check("0.12.0").await;
 }
 
+#[tokio::test]
+async fn data_of_0_13_0_survives_the_upgrade() {
+    check("0.13.0").await;
+}
+
 async fn check(release: &str) {
     let server = relaybus_servers::postgres::SERVICE.shared().unwrap();
     let upgraded = restore(&server, release).await;

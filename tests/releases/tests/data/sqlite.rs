@@ -78,6 +78,11 @@ async fn data_of_0_12_0_survives_the_upgrade() {
     check("0.12.0").await;
 }
 
+#[tokio::test]
+async fn data_of_0_13_0_survives_the_upgrade() {
+    check("0.13.0").await;
+}
+
 async fn check(release: &str) {
     let folder = tempfile::tempdir().unwrap();
     let [upgraded, fresh] = ["upgraded.db", "fresh.db"].map(|name| folder.path().join(name));

@@ -112,6 +112,13 @@ impl Compiler {
         unpack(&archive, &self.out);
         self.libraries
             .retain(|(name, _)| !name.starts_with("relaybus"));
+        let suffix: String = format!("_for_{}", release.replace('.', "_"));
+        let older = self
+            .libraries
+            .extract_if(.., |(name, _)| name.ends_with(&suffix));
+        let older = Vec::from_iter(older.map(|(name, file)| (name.replace(&suffix, ""), file)));
+        (self.libraries).retain(|(name, _)| older.iter().all(|(replaced, _)| replaced != name));
+        self.libraries.extend(older);
         for (name, kind, prefix, extension) in [
             ("relaybus_lint", "rlib", "lib", "rlib"),
             ("relaybus_macros", "proc-macro", DLL_PREFIX, DLL_EXTENSION),

@@ -39,7 +39,7 @@ use new_handler::NewHandler;
 use process::{PROGRAM, Process};
 
 /// The release that runs beside the current code.
-const PREVIOUS: &str = "0.12.0";
+const PREVIOUS: &str = "0.13.0";
 /// Enough ordering keys that two workers each get some, however they divide the lanes.
 const ACCOUNTS: u64 = 12;
 /// How many events a worker must handle before the test moves to its next phase.

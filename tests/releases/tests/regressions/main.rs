@@ -56,7 +56,7 @@ static CANDIDATE: LazyLock<String> = LazyLock::new(|| {
 /// The name and the compiled service of each earlier release, followed by those of the build under test.
 static BUILDS: LazyLock<Vec<(String, PathBuf)>> = LazyLock::new(|| {
     let releases =
-        variable("RELAYBUS_TEST_BASELINES").unwrap_or_else(|| "0.11.0,0.12.0".to_owned());
+        variable("RELAYBUS_TEST_BASELINES").unwrap_or_else(|| "0.12.0,0.13.0".to_owned());
     let build = |name: &str| {
         (
             name.to_owned(),

@@ -139,7 +139,7 @@ impl Sessions {
         let ids: Vec<i16> = report::list(session);
         let (now, monotonic) = (request.now, request.monotonic);
         // Leases are measured in monotonic time. This offset keeps the stored expiry close to the server's wall-clock
-        // time, for operators and for workers of older releases, which compare the expiry with that clock.
+        // time, for operators.
         session.row.clock_offset = now.as_micros().saturating_sub(monotonic.as_micros());
         let lease_millis = i32::try_from(request.lease.as_millis()).unwrap_or(i32::MAX);
         for _ in 0..NUMBER_ATTEMPTS {

@@ -285,7 +285,7 @@ pub(crate) struct RowState {
     /// must call `write_status` again.
     pub(crate) status_uncertain: bool,
     /// The offset, in microseconds, that is added to a monotonic time to get the lease expiry stored in the session's
-    /// row. It keeps that expiry close to wall-clock time, for operators and for workers of older releases.
+    /// row. It keeps that expiry close to wall-clock time, for operators.
     pub(crate) clock_offset: i64,
 }
 
