@@ -210,6 +210,14 @@ async fn a_lookup_and_a_rerun_cost_the_same_in_a_batch_of_any_size() {
         let store = PostgresStore::builder(server.address()).schema(format!("batch_{count}"));
         let store = Arc::new(store.build().unwrap());
         store.complete_setup().await.unwrap();
+        let mut own = PgConnection::connect(server.address()).await.unwrap();
+        // The statement is planned for the queue of a healthy service, which is empty.
+        let vacuum = format!("VACUUM ANALYZE batch_{count}.relaybus_deliveries");
+        own.execute(AssertSqlSafe(vacuum)).await.unwrap();
+        let missing = [(DeliveryId::new(handler("h"), "none".parse().unwrap()), None)];
+        for _ in 0..20 {
+            store.parts().admin.delivery_facts(&missing).await.unwrap();
+        }
         let mut batch = kit::batch((0..count).map(|n| event(&format!("e{n}")).fresh()), at(0));
         batch.by_store_clock = true;
         store.parts().outbox.append_alone(&batch).await.unwrap();
@@ -221,7 +229,6 @@ async fn a_lookup_and_a_rerun_cost_the_same_in_a_batch_of_any_size() {
         let lookup: i64 = buffers("WITH sought").await;
 
         let handled = format!("TRUNCATE batch_{count}.relaybus_deliveries");
-        let mut own = PgConnection::connect(server.address()).await.unwrap();
         own.execute(AssertSqlSafe(handled)).await.unwrap();
         let rerun = step(Change::DeliverAgain(handler("h"), ids));
         assert_eq!(

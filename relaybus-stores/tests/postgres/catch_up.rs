@@ -229,8 +229,12 @@ async fn durable_state_commits_synchronously_unlike_the_reports_in_its_table() {
             body: "{}".to_owned(),
         };
         parts.admin.put_reports(&[report], existing).await.unwrap();
-        let written = (parts.state).write_state(StateKind::Position, "group", body, existing);
-        written.await.unwrap();
+        let (state, kind) = (&parts.state, StateKind::Position);
+        let written = match body {
+            Some(body) => state.write_state(kind, &[("group", body)], existing).await,
+            None => state.delete_state(kind, "group").await,
+        };
+        written.unwrap();
     }
 }
 

@@ -295,6 +295,18 @@ async fn a_symbolic_link_opens_the_same_store() {
     );
 }
 
+/// `Durability::Grouped` finds the log by this path.
+#[cfg(unix)]
+#[tokio::test]
+async fn a_symbolic_link_to_a_missing_file_resolves_to_its_target() {
+    let folder = tempfile::tempdir().unwrap();
+    let link = folder.path().join("link.db");
+    std::os::unix::fs::symlink("target.db", &link).unwrap();
+    let store = SqliteStore::open(&link).await.unwrap();
+    store.setup().await.unwrap();
+    assert_eq!(store.path(), link.canonicalize().unwrap());
+}
+
 #[tokio::test]
 async fn a_text_file_is_not_a_store_and_stays_as_it_is() {
     let folder = tempfile::tempdir().unwrap();

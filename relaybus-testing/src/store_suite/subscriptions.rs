@@ -88,17 +88,24 @@ pub async fn a_scan_finds_the_events_that_commit_after_a_mark<F: StoreFactory>(f
 pub async fn durable_state_is_kept_by_kind_and_name<F: StoreFactory>(f: &F) {
     let rig = Rig::open(f).await;
     let store = &*rig.store().parts().state;
-    for (kind, name, body, existing) in [
-        (StateKind::Position, "kept", Some("1"), Existing::Keep),
-        (StateKind::Position, "kept", Some("2"), Existing::Keep),
-        (StateKind::Position, "", Some("3"), Existing::Replace),
-        (StateKind::Position, "", Some("4"), Existing::Replace),
-        (StateKind::Position, "gone", Some("5"), Existing::Replace),
-        (StateKind::Retention, "gone", Some("6"), Existing::Replace),
-        (StateKind::Position, "gone", None, Existing::Replace),
+    for (kind, records, existing) in [
+        (StateKind::Position, &[("kept", "1")][..], Existing::Keep),
+        (
+            StateKind::Position,
+            &[("kept", "2"), ("", "3")],
+            Existing::Keep,
+        ),
+        (
+            StateKind::Position,
+            &[("gone", "5"), ("", "4")],
+            Existing::Replace,
+        ),
+        (StateKind::Retention, &[("gone", "6")], Existing::Replace),
     ] {
-        store.write_state(kind, name, body, existing).await.unwrap();
+        store.write_state(kind, records, existing).await.unwrap();
     }
+    let deleted = store.delete_state(StateKind::Position, "gone");
+    deleted.await.unwrap();
     for (kind, prefix, expected) in [
         (StateKind::Position, "", "=4 kept=1"),
         (StateKind::Position, "ke", "kept=1"),

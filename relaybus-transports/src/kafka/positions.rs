@@ -74,11 +74,7 @@ impl Positions {
         stored: &Records,
         member: &Member,
     ) -> Result<()> {
-        for record in self.records_of(starts, member) {
-            let is_stored: bool = stored.get(&record.key()) == Some(&record);
-            self.save(record, is_stored).await?;
-        }
-        Ok(())
+        self.save(self.records_of(starts, member), stored).await
     }
 
     /// Advances the records to the `marked` offsets. Returns `false` instead if the store has lost earlier writes.
@@ -105,18 +101,18 @@ impl Positions {
         if !records.is_empty() && !self.witnesses.are_stored(&self.inbox).await? {
             return Ok(false);
         }
-        for record in records {
-            self.save(record, false).await?;
-        }
-        Ok(true)
+        self.save(records, &stored).await.map(|()| true)
     }
 
-    async fn save(&self, record: Record, is_stored: bool) -> Result<()> {
-        if let Some(memory) = self.memory().filter(|_| !is_stored) {
-            let name: String = format!("{} {}", record.topic, record.partition);
-            (memory.save_position(&self.scope, &name, json!(record))).await?;
+    /// Writes the changed records at once, because a failover between the check and a write would go unnoticed.
+    async fn save(&self, records: Vec<Record>, stored: &Records) -> Result<()> {
+        let changed = (records.iter()).filter(|one| stored.get(&one.key()) != Some(one));
+        let named = |one: &Record| (format!("{} {}", one.topic, one.partition), json!(one));
+        let changed = Vec::from_iter(changed.map(named));
+        if let Some(memory) = self.memory().filter(|_| !changed.is_empty()) {
+            memory.save_positions(&self.scope, changed).await?;
         }
-        lock(&self.known).insert(record.key(), record);
+        lock(&self.known).extend(records.into_iter().map(|one| (one.key(), one)));
         Ok(())
     }
 

@@ -88,7 +88,8 @@ impl Reader {
             ..
         } = self.consumer.clone();
         let (scope, source) = (self.sources_scope(), Source { filter, stream });
-        match (memory.save_position(&scope, &source.filter, json!(source))).await {
+        let named = (source.filter.clone(), json!(source));
+        match memory.save_positions(&scope, vec![named]).await {
             Ok(()) => self.routing.is_recorded = true,
             Err(error) => self.position.warn_once(&error),
         }

@@ -113,7 +113,8 @@ impl Database {
 
     pub(crate) async fn replace_position(&self, name: &str, record: &Value) {
         let (state, body) = (&self.store.parts().state, record.to_string());
-        let written = state.write_state(StateKind::Position, name, Some(&body), Existing::Replace);
+        let records = [(name, &*body)];
+        let written = state.write_state(StateKind::Position, &records, Existing::Replace);
         written.await.unwrap();
     }
 

@@ -12,7 +12,7 @@ use crate::clock::Timestamp;
 use crate::engine::{DEFAULTS, Records};
 use crate::error::{Error, Result};
 use crate::store::StateKind;
-use crate::store::operate::{Count, Existing};
+use crate::store::operate::Count;
 
 /// A retention option that a bus has set. See [Retention](crate::docs::production#retention).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
@@ -82,6 +82,6 @@ impl Admin {
 
     pub(super) async fn clear_retention(&self, setting: &str) -> Result {
         let store = self.store.state();
-        (store.write_state(StateKind::Retention, setting, None, Existing::Replace)).await
+        store.delete_state(StateKind::Retention, setting).await
     }
 }

@@ -13,13 +13,14 @@ use crate::error::{Error, Result};
 use crate::event::HandlerId;
 use crate::publish::PublishReceipt;
 use crate::store::operate::DeliveryOutcome;
+use crate::store::operate::bodies::read_one;
 use crate::store::{Database, DeliveryId, EventStore, transaction_around};
 use crate::text::Escaped;
 
 /// How long a call outlasts its timeout if the store has not answered it yet.
 const FIRST_CHECK_TIMEOUT: Duration = Duration::from_secs(1);
-/// How often a call tries to read the subscriptions while the store is unavailable.
-const OUTAGE_INTERVAL: Duration = Duration::from_millis(250);
+/// The first and the longest pause of a call that cannot read the subscriptions, because the store is unavailable.
+const OUTAGE_PAUSES: [Duration; 2] = [Duration::from_millis(250), Duration::from_secs(2)];
 
 impl<S: EventStore> RelayBus<S> {
     /// Waits until the handler or route with the id `handler` has finished the event of `receipt`, or until `timeout` has passed.
@@ -62,14 +63,17 @@ fn boxed<'a>(
     Box::pin(async move {
         let (handler, timeout): (HandlerId, Duration) = (handler?, timeout?);
         crate::task::check_runtime()?;
-        if receipt
-            .transaction
-            .is_some_and(|own| transaction_around() == Some(own))
-            || engine
-                .store
-                .backend()
-                .database()
-                .is_some_and(Database::is_around)
+        let was_published_here =
+            (receipt.transaction).is_some_and(|own| transaction_around() == Some(own));
+        // The publish may have used another transaction, which has committed.
+        let is_stored = async || {
+            matches!(
+                read_one(engine.store.admin(), &receipt.id).await,
+                Ok(Some(_))
+            )
+        };
+        if (engine.store.backend().database()).is_some_and(Database::is_around)
+            || was_published_here && !is_stored().await
         {
             return Err(Error::lifecycle(
                 "`wait_for` was called inside a transaction that must end before the handler can finish: return the receipt from the transaction, and wait after the commit",
@@ -78,12 +82,14 @@ fn boxed<'a>(
         let (sender, mut results) = mpsc::unbounded_channel();
         let checked = Notify::new();
         let ended = async {
+            let [mut pause, longest] = OUTAGE_PAUSES;
             while let Err(error) = require_taker(engine, receipt, &handler).await {
                 if !error.is_transient() {
                     return Err(error);
                 }
                 checked.notify_one();
-                engine.clock.sleep(OUTAGE_INTERVAL).await;
+                engine.clock.sleep(pause).await;
+                pause = longest.min(2 * pause);
             }
             let id = DeliveryId::new(handler.clone(), receipt.id.clone());
             Waiters::add(engine, (id, receipt.key.clone()), sender);

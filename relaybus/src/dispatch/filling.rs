@@ -7,7 +7,7 @@
 //! Gathered events run one after another. So a handler does not fill after a transaction that was slow for its size, nor
 //! while a call of `wait_for` waits for it: such callers publish no faster than they are served.
 
-use std::collections::HashMap;
+use std::collections::HashSet;
 use std::time::Duration;
 
 const MAX_WAIT: Duration = Duration::from_millis(25);
@@ -19,27 +19,26 @@ const MAX_QUICK_EVENT: Duration = Duration::from_millis(5);
 pub(super) struct Filling {
     /// The handlers that are filling, each with its deadline, earliest first.
     until: Vec<(usize, Duration)>,
-    /// For each handler, the size of its latest batch that was not full, and whether the last transaction to end was slow.
-    latest: HashMap<usize, (usize, bool)>,
+    /// The handlers whose last transaction to end was slow.
+    slow: HashSet<usize>,
 }
 
 impl Filling {
-    /// Records that a transaction has begun with only this many `events`.
-    pub(super) fn begun(&mut self, handler: usize, events: usize, now: Duration) {
-        let (size, was_slow) = self.latest.entry(handler).or_default();
-        *size = events;
-        if !*was_slow {
+    /// Records that a transaction has begun with less than a batch.
+    pub(super) fn begun(&mut self, handler: usize, now: Duration) {
+        if !self.slow.contains(&handler) {
             self.until.retain(|(one, _)| *one != handler);
             self.until.push((handler, now + MAX_WAIT));
         }
     }
 
-    /// Records that the handler has freed a slot.
-    pub(super) fn ended(&mut self, handler: usize, took: impl FnOnce() -> Duration) {
-        if let Some((size, was_slow)) = self.latest.get_mut(&handler) {
-            *was_slow = took().div_duration_f64(MAX_QUICK_EVENT) > *size as f64;
-            self.until.retain(|(one, _)| *one != handler);
-        }
+    /// Records that the handler has freed a slot, which it has used for this many `events`.
+    pub(super) fn ended(&mut self, handler: usize, events: usize, took: Duration) {
+        match took.div_duration_f64(MAX_QUICK_EVENT) > events as f64 {
+            true => self.slow.insert(handler),
+            false => self.slow.remove(&handler),
+        };
+        self.until.retain(|(one, _)| *one != handler);
     }
 
     pub(super) fn end_all(&mut self) {

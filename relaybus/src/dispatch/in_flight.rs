@@ -62,6 +62,8 @@ pub(super) struct ActiveRun {
     pub(super) running: Option<Running>,
     /// When a slot got its first delivery.
     pub(super) began: Option<Duration>,
+    /// For a handler with `batch`, how many deliveries its slot began with.
+    pub(super) batch_size: Option<usize>,
     /// The deliveries that the slot already has and will process next.
     pub(super) behind: VecDeque<Running>,
     /// Whether the run counts as only a part of a slot: see `runs::ahead`.
@@ -87,6 +89,7 @@ impl ActiveRun {
             orphaned: false,
             running: None,
             began: None,
+            batch_size: None,
             behind,
             is_light: false,
             slot: None,

@@ -15,14 +15,17 @@ pub trait StateStore: Send + Sync {
         prefix: &'a str,
     ) -> Answer<'a, Vec<(String, String)>>;
 
-    /// Saves a record, or deletes it if `body` is `None`. The name is short, and both texts contain only ASCII characters.
+    /// Saves at least one record, each as its name and its body, in one round trip. The names are short and distinct, and all
+    /// texts contain only ASCII characters.
     fn write_state<'a>(
         &'a self,
         kind: StateKind,
-        name: &'a str,
-        body: Option<&'a str>,
+        records: &'a [(&'a str, &'a str)],
         existing: Existing,
     ) -> Answer<'a, ()>;
+
+    /// Deletes a record, if it exists.
+    fn delete_state<'a>(&'a self, kind: StateKind, name: &'a str) -> Answer<'a, ()>;
 }
 
 /// The kind of a durable record. Stores persist the numeric value, which no
@@ -54,7 +57,7 @@ impl dyn StateStore + '_ {
         existing: Existing,
     ) -> crate::Result {
         let body: String = crate::text::ascii_json(value);
-        self.write_state(kind, name, Some(&body), existing).await
+        self.write_state(kind, &[(name, &body)], existing).await
     }
 
     /// Reads records like [`StateStore::read_state`], and skips those that cannot be decoded.

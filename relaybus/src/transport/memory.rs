@@ -15,13 +15,12 @@ pub trait InboxMemory: Send + Sync {
     /// Returns the positions that were saved under `scope`, in any order.
     fn positions<'a>(&'a self, scope: &'a str) -> BoxFuture<'a, Result<Vec<Value>>>;
 
-    /// Saves or replaces the position called `name`. A crash of the database can undo this write, but never keeps it
-    /// without the events that were stored before it.
-    fn save_position<'a>(
+    /// Saves or replaces at least one position, each under its own name, in one round trip. A crash of the database can undo
+    /// this write, but never keeps it without the events that were stored before it.
+    fn save_positions<'a>(
         &'a self,
         scope: &'a str,
-        name: &'a str,
-        position: Value,
+        positions: Vec<(String, Value)>,
     ) -> BoxFuture<'a, Result<()>>;
 
     /// Looks up events, each with the time at which the broker got it, and returns one result per event.
@@ -43,7 +42,8 @@ pub trait InboxMemory: Send + Sync {
 pub struct Witness {
     /// The event's id, and then its alias.
     pub ids: Vec<EventId>,
-    pub(crate) source: Arc<str>,
+    /// `None` for a duplicate, whose stored copy can have another source.
+    pub source: Option<Arc<str>>,
     /// When the event was stored.
     pub stored_at: Timestamp,
 }
@@ -56,14 +56,14 @@ impl Witness {
         new.allow_alias();
         Self {
             ids: [new.envelope.id].into_iter().chain(new.alias).collect(),
-            source: new.envelope.source,
+            source: Some(new.envelope.source),
             stored_at,
         }
     }
 
     pub(crate) fn is(&self, stored: &Envelope) -> bool {
         match self.ids.iter().position(|id| *id == stored.id) {
-            Some(0) => self.source == stored.source,
+            Some(0) => self.source.as_ref().is_none_or(|own| *own == stored.source),
             alias => alias.is_some(),
         }
     }

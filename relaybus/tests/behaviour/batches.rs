@@ -391,3 +391,61 @@ async fn the_events_of_a_slow_handler_do_not_gather() {
         assert_eq!(calls.all(), expected);
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_slow_transaction_is_not_judged_by_the_size_of_a_later_one() {
+    let (bus, calls) = in_a_call(40).await;
+    let later: EventBatch = (0..20).map(|n| placed(&n.to_string(), 60_000)).collect();
+    bus.publish_all_detached(later).await.unwrap();
+    pass(ms(100)).await;
+    for key in ["a", "b"] {
+        bus.publish_detached(placed(key, 60_000)).await.unwrap();
+        pass(ms(7)).await;
+    }
+    assert_eq!(calls.all(), [1, 20, 1, 1]);
+}
+
+#[derive(relaybus::Event, serde::Serialize, serde::Deserialize)]
+#[event("document.sent.v1")]
+struct Document(String);
+
+#[consumer(Document, id = "files", transactional, batch = 50)]
+async fn files(events: &[Document], _tx: &mut MemoryTransaction, calls: State<Seen<usize>>) {
+    calls.push(events.len());
+    pass(ms(4)).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_event_that_gathers_at_the_byte_limit_does_not_wait_for_a_poll() {
+    let calls: Seen<usize> = Seen::default();
+    let options = relaybus::DispatcherOptions::default().bytes_in_flight(10_000);
+    let builder = memory().dispatcher(options.poll_interval("8s"));
+    let builder = builder.handlers(handlers![files]).provide(calls.clone());
+    let bus: RelayBus<MemoryStore> = builder.build().unwrap();
+    bus.start().await.unwrap();
+    for round in 1..=5 {
+        pass(ms(100)).await;
+        for _ in 0..2 {
+            bus.publish_detached(Document("x".repeat(12_000)))
+                .await
+                .unwrap();
+            pass(ms(2)).await;
+        }
+        pass(ms(30)).await;
+        assert_eq!(calls.count(), 2 * round);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_transaction_can_wait_for_an_event_that_another_has_committed() {
+    let (bus, _) = in_a_call(0).await;
+    let waited = bus.transaction(async |_| {
+        let mut other = bus.begin().await?;
+        let receipt = bus
+            .publish(other.store_transaction(), placed("other", 0))
+            .await?;
+        other.commit().await?;
+        bus.wait_for(&receipt, "fills", secs(1)).await
+    });
+    assert_eq!(waited.await.unwrap(), relaybus::DeliveryOutcome::Done);
+}

@@ -27,7 +27,7 @@ pub(crate) async fn a_transport_finds_its_positions_and_the_events_that_the_inbo
     let inbox = broker.0.get().unwrap();
     let memory = inbox.__memory().unwrap();
     for (scope, position) in [("one", "old"), ("one", "Zoë"), ("two", "other")] {
-        let saved = memory.save_position(scope, "orders.>", json!(position));
+        let saved = memory.save_positions(scope, vec![("orders.>".to_owned(), json!(position))]);
         saved.await.unwrap();
     }
     assert_eq!(memory.positions("one").await.unwrap(), [json!("Zoë")]);

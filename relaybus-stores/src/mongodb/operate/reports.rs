@@ -41,16 +41,15 @@ impl StateStore for Operator {
     fn write_state<'a>(
         &'a self,
         kind: StateKind,
-        name: &'a str,
-        body: Option<&'a str>,
+        records: &'a [(&'a str, &'a str)],
         existing: Existing,
     ) -> Answer<'a, ()> {
-        match body {
-            Some(body) => Box::pin(
-                self.write_reports(vec![(kind as i32, Timestamp::EPOCH, name, body)], existing),
-            ),
-            None => Box::pin(self.remove_reports(kind as i32, ALWAYS, Some(name))),
-        }
+        let row = |&(name, body)| (kind as i32, Timestamp::EPOCH, name, body);
+        Box::pin(self.write_reports(records.iter().map(row).collect(), existing))
+    }
+
+    fn delete_state<'a>(&'a self, kind: StateKind, name: &'a str) -> Answer<'a, ()> {
+        Box::pin(self.remove_reports(kind as i32, ALWAYS, Some(name)))
     }
 }
 

@@ -34,19 +34,20 @@ impl StateStore for Operator {
     fn write_state<'a>(
         &'a self,
         kind: StateKind,
-        name: &'a str,
-        body: Option<&'a str>,
+        records: &'a [(&'a str, &'a str)],
         existing: Existing,
     ) -> Answer<'a, ()> {
-        let Some(body) = body else {
-            return self.answer(delete(self, kind as i16, ALWAYS, Some(name)));
-        };
         let statement = match existing {
             Existing::Replace => &self.db.sql.replace_state,
             Existing::Keep => &self.db.sql.put_state,
         };
-        let row = (kind as i16, Time::from(Timestamp::EPOCH), name, body);
-        self.answer(self.write("write the stored state", statement, put_binds([row])))
+        let row = |&(name, body)| (kind as i16, Time::from(Timestamp::EPOCH), name, body);
+        let binds = put_binds(records.iter().map(row));
+        self.answer(self.write("write the stored state", statement, binds))
+    }
+
+    fn delete_state<'a>(&'a self, kind: StateKind, name: &'a str) -> Answer<'a, ()> {
+        self.answer(delete(self, kind as i16, ALWAYS, Some(name)))
     }
 }
 

@@ -12,10 +12,12 @@ WITH sought AS MATERIALIZED (
   LEFT JOIN LATERAL (
     SELECT f.key, f.created_at, f.sequence, f.handlers, f.removed, f.handed_over FROM {events} f WHERE f.id = w.id OFFSET 0) e ON true
 ), unkeyed AS MATERIALIZED (
-  -- unkeyed: several events can share their time, so their deliveries are read once for all of them.
+  -- unkeyed: several events can share their time, so their deliveries are read once for all of them. With `=`, the order would
+  -- be that of the primary key, which the planner scans if it believes the table to be empty.
   SELECT x.* FROM (SELECT DISTINCT handler, created_at FROM sought WHERE sequence IS NULL) s CROSS JOIN LATERAL (
     SELECT d.event_id, d.handler FROM {deliveries} d
-    WHERE d.handler = s.handler AND NOT d.dead AND d.key IS NULL AND d.available_at = s.created_at ORDER BY d.available_at, d.id OFFSET 0) x
+    WHERE d.handler = s.handler AND NOT d.dead AND d.key IS NULL AND d.available_at BETWEEN s.created_at AND s.created_at
+    ORDER BY d.available_at, d.id OFFSET 0) x
 )
 SELECT coalesce(
     (SELECT d.dead FROM {deliveries} d WHERE d.event_id = s.id AND d.updated_at IS NOT NULL AND d.handler + 0 = s.handler LIMIT 1),

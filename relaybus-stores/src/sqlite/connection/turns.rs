@@ -26,8 +26,8 @@ use crate::background::lock;
 
 /// A publish needs a handler's transaction, and at most one dispatch cycle.
 const CREDIT_PER_WRITE: usize = 2;
-/// The credit for a wait behind other processes, whose writes the store cannot count.
-const CREDIT_PER_WAIT: usize = 8;
+/// The credit for a wait behind other processes. The store cannot count their writes, and assumes one.
+const CREDIT_PER_WAIT: usize = CREDIT_PER_WRITE;
 const MAX_CREDIT: usize = 16;
 /// A handler's call is slow if it takes longer, without its commit.
 const MAX_QUICK_CALL: Duration = Duration::from_millis(4);
@@ -39,7 +39,7 @@ const MAX_USAGE: Duration = Duration::from_secs(1);
 pub(crate) enum Role {
     /// A transaction of the handler whose id has this hash.
     Handler(u64),
-    /// A dispatch cycle. One that only claims for transactional handlers without a backlog is [`Role::Background`] instead.
+    /// A dispatch cycle. One that claims without a backlog is [`Role::Background`] instead.
     Cycle,
     /// The store's other work, such as a purge.
     Background,

@@ -30,19 +30,20 @@ impl StateStore for Operator {
     fn write_state<'a>(
         &'a self,
         kind: StateKind,
-        name: &'a str,
-        body: Option<&'a str>,
+        records: &'a [(&'a str, &'a str)],
         existing: Existing,
     ) -> Answer<'a, ()> {
-        let Some(body) = body else {
-            return Box::pin(delete(self, kind as i64, ALWAYS, Some(name)));
-        };
-        let binds = put_binds([(kind as i64, Timestamp::EPOCH, name, body)], existing);
+        let row = |&(name, body)| (kind as i64, Timestamp::EPOCH, name, body);
+        let binds = put_binds(records.iter().map(row), existing);
         self.write(
             "write the stored state",
             &self.db.sql.operate.put_reports,
             binds,
         )
+    }
+
+    fn delete_state<'a>(&'a self, kind: StateKind, name: &'a str) -> Answer<'a, ()> {
+        Box::pin(delete(self, kind as i64, ALWAYS, Some(name)))
     }
 }
 

@@ -131,10 +131,8 @@ impl Admin {
                 false => self.located(&marker.delivery).await?.is_none(),
             };
             if is_over {
-                self.store
-                    .state()
-                    .write_state(StateKind::Erasure, &name, None, Existing::Replace)
-                    .await?;
+                let state = self.store.state();
+                state.delete_state(StateKind::Erasure, &name).await?;
             }
         }
         Ok(())

@@ -126,7 +126,7 @@ impl Work {
     /// Why an erasure without `discard` changes nothing.
     pub(super) fn refusal(&self) -> String {
         format!(
-            "it has unfinished work ({}): let that finish, which for a dead letter needs a requeue, or delete the work with `--discard`; if it belongs to something else with this key, spare it with `--type` (in code, `Action::discard_work` and `of_types`)",
+            "it has unfinished work ({}): let that finish, which for a dead letter needs a requeue and for an undelivered event the backfill that `relaybus status` suggests, or delete the work with `--discard`; if it belongs to something else with this key, spare it with `--type` (in code, `Action::discard_work` and `of_types`)",
             self.names()
         )
     }

@@ -48,7 +48,8 @@ impl Purger {
     /// Records the settings of a bus that has not started, unless an earlier call has.
     pub(crate) async fn record_retention_once(&self) {
         if !self.has_recorded.load(Relaxed) {
-            self.record_retention(&Records::default()).await;
+            let read: Result<Records> = Records::read(self.store.state()).await;
+            self.record_retention(&read.unwrap_or_default()).await;
         }
     }
 

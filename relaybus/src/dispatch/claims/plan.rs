@@ -105,11 +105,13 @@ impl Claims {
                     (offer.slots, offer.limit) = (0, offer.used);
                 }
             }
-            for handler in runs.filling.handlers() {
+            taken = taken.saturating_add(runs.in_flight.bytes_after(&self.freed));
+            // At the limit of bytes, the planner leaves out a running handler itself, and notes that it must claim later.
+            let has_bytes: bool = taken < self.cx.options().bytes_in_flight;
+            for handler in runs.filling.handlers().filter(|_| has_bytes) {
                 let offer = &mut self.offers[handler];
                 (offer.slots, offer.limit) = (0, offer.used);
             }
-            taken = taken.saturating_add(runs.in_flight.bytes_after(&self.freed));
         }
         let mut rate = runs.budget.as_ref().map(|one| one.allowance(sent.at));
         let gathered = runs.budget.as_ref().and_then(|one| one.gathered.as_ref());

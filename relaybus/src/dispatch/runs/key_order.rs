@@ -114,7 +114,7 @@ impl Runs {
     }
 
     /// Divides the runs of a handler with `batch` among as few slots as fill its batches.
-    fn start_batches(&mut self, handler: usize, runs: Vec<(ActiveRun, &mut Run)>) {
+    fn start_batches(&mut self, handler: usize, mut runs: Vec<(ActiveRun, &mut Run)>) {
         let batch = runs
             .first()
             .and_then(|(active, _)| active.spec.batch.as_ref());
@@ -126,9 +126,12 @@ impl Runs {
         };
         if deliveries < size && !self.cx.assignment.is_manual && runs.first().is_some_and(may_fill)
         {
-            self.filling.begun(handler, deliveries, self.cx.monotonic());
+            self.filling.begun(handler, self.cx.monotonic());
         }
         let share = size.max(deliveries.div_ceil(slots));
+        for (active, _) in &mut runs {
+            active.batch_size = Some(share.min(deliveries));
+        }
         let mut runs = runs.into_iter().peekable();
         for slots_left in (0..slots).rev() {
             let mut taken: usize = 0;
@@ -223,9 +226,9 @@ impl Runs {
             return;
         };
         let frees_slot: bool = self.in_flight.occupied() < occupied;
-        if frees_slot {
+        if frees_slot && let Some(events) = ended.batch_size {
             let took = |began: Duration| self.cx.monotonic().saturating_sub(began);
-            (self.filling).ended(ended.handler, || ended.began.map_or_default(took));
+            (self.filling).ended(ended.handler, events, ended.began.map_or_default(took));
         }
         notify(&ended, self);
         // The runs of a shared slot unblock their keys together, so that the held runs can share a slot too.

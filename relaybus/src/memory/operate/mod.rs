@@ -226,17 +226,23 @@ impl StateStore for MemoryParts {
     fn write_state<'a>(
         &'a self,
         kind: StateKind,
-        name: &'a str,
-        body: Option<&'a str>,
+        records: &'a [(&'a str, &'a str)],
         existing: Existing,
     ) -> Answer<'a, ()> {
         self.answer(move |state| {
-            let records = state.durable.entry(kind).or_default();
-            match body {
-                Some(_) if existing == Existing::Keep && records.contains_key(name) => None,
-                Some(body) => records.insert(name.to_owned(), body.to_owned()),
-                None => records.remove(name),
-            };
+            let stored = state.durable.entry(kind).or_default();
+            for &(name, body) in records {
+                if existing == Existing::Replace || !stored.contains_key(name) {
+                    stored.insert(name.to_owned(), body.to_owned());
+                }
+            }
+            Ok(())
+        })
+    }
+
+    fn delete_state<'a>(&'a self, kind: StateKind, name: &'a str) -> Answer<'a, ()> {
+        self.answer(move |state| {
+            state.durable.entry(kind).or_default().remove(name);
             Ok(())
         })
     }

@@ -182,8 +182,8 @@ impl<I: Interceptor> StateStore for Through<I> {
     forward! {
         Part::State => state;
         fn read_state(kind: StateKind, prefix: &'a str) -> Vec<(String, String)>;
-        fn write_state(kind: StateKind, name: &'a str, body: Option<&'a str>, existing: Existing)
-            -> ();
+        fn write_state(kind: StateKind, records: &'a [(&'a str, &'a str)], existing: Existing) -> ();
+        fn delete_state(kind: StateKind, name: &'a str) -> ();
     }
 }
 

@@ -26,7 +26,8 @@ pub(crate) async fn continue_schedule(dump: &RelayBus) {
     let copy = MemoryStore::new();
     let (from, to) = (&dump.store().parts().state, &copy.parts().state);
     for (name, body) in from.read_state(StateKind::Recurring, "").await.unwrap() {
-        let copied = to.write_state(StateKind::Recurring, &name, Some(&body), Existing::Replace);
+        let records = [(&*name, &*body)];
+        let copied = to.write_state(StateKind::Recurring, &records, Existing::Replace);
         copied.await.unwrap();
     }
 

@@ -8,7 +8,7 @@ use relaybus::clock::Timestamp;
 use relaybus::store::{Intercepted, Interceptor, Part};
 use relaybus::transport::Transport;
 
-use super::site::{Broker, Site, receiver, start, until};
+use super::site::{Broker, KEYS, Site, receiver, start, until};
 
 /// The failover comes just after the lost events, so their position is not recorded yet.
 async fn reads_the_lost_events_before_later_ones(broker: Broker) {
@@ -127,6 +127,44 @@ async fn the_senders_cure_a_restore_on_rabbitmq() {
     member.stop().await.unwrap();
 }
 
+/// Acts like a role without access to `relaybus_reports`.
+struct WithoutState;
+
+impl Interceptor for WithoutState {
+    async fn call<'a, T: Send + 'a>(
+        &'a self,
+        part: Part,
+        _: &'static str,
+        work: impl Future<Output = relaybus::Result<T>> + Send + 'a,
+    ) -> relaybus::Result<T> {
+        match part {
+            Part::State => Err(relaybus::Error::store("permission denied", None)),
+            _ => work.await,
+        }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_receiver_without_access_to_the_state_reports_the_loss_and_continues() {
+    let mut site: Site = Site::new(Broker::RabbitMq).await;
+    let (store, transport) = (
+        Intercepted::new(site.store(), WithoutState),
+        site.transport(),
+    );
+    let member = start(receiver(store, Arc::clone(&transport), &site.name)).await;
+    let standby = site.back_up();
+    site.deliver(10).await;
+    site.switch_to(standby);
+    let is_reported = async || {
+        transport
+            .problem()
+            .is_some_and(|text| text.contains("--since"))
+    };
+    until("the loss is reported", is_reported).await;
+    site.deliver(10).await;
+    member.stop().await.unwrap();
+}
+
 /// Counts the stored batches, the lookups of events and the writes of state.
 #[derive(Default)]
 struct Calls([AtomicUsize; 3]);
@@ -164,4 +202,16 @@ async fn a_batch_or_a_position_costs_one_lookup() {
         batches == 20 && (20..=20 + writes).contains(&lookups),
         "{batches}, {lookups}, {writes}"
     );
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_positions_of_all_partitions_share_a_write() {
+    let (site, calls) = (Site::new(Broker::Kafka).await, Arc::new(Calls::default()));
+    let store = Intercepted::sharing(site.store().into(), Arc::clone(&calls));
+    let member = start(receiver(store, site.transport(), &site.name)).await;
+    site.deliver(KEYS).await;
+    let [_, _, writes] = &calls.0;
+    writes.store(0, SeqCst);
+    member.stop().await.unwrap();
+    assert!(writes.load(SeqCst) <= 1, "{writes:?}");
 }

@@ -2,12 +2,15 @@
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::SeqCst};
+use std::time::Duration;
 
 use relaybus::clock::{Clock, SystemClock};
 use relaybus::transport::Transport;
 use relaybus::{Envelope, Handler, MemoryStore, RelayBus};
 use relaybus_transports::kafka::rdkafka::admin::AdminOptions;
+use relaybus_transports::kafka::rdkafka::consumer::{BaseConsumer, CommitMode, Consumer};
 use relaybus_transports::kafka::rdkafka::message::{Header, OwnedHeaders};
+use relaybus_transports::kafka::rdkafka::mocking::MockCluster;
 use relaybus_transports::kafka::rdkafka::producer::{FutureProducer, FutureRecord};
 use relaybus_transports::kafka::rdkafka::{ClientConfig, Offset, TopicPartitionList};
 
@@ -41,12 +44,9 @@ async fn recreate_topic(site: &Site) {
 }
 
 /// Puts `count` events into each partition, with negative numbers and a record time that lies `days` back.
-async fn put_directly(site: &Site, count: i32, days: i64) {
+async fn put_directly(address: &str, topic: &str, count: i32, days: i64) {
     let mut config = ClientConfig::new();
-    let producer: FutureProducer = config
-        .set("bootstrap.servers", &site.address)
-        .create()
-        .unwrap();
+    let producer: FutureProducer = config.set("bootstrap.servers", address).create().unwrap();
     for number in 1..=3 * count {
         let (id, body) = (
             format!("direct-{number}"),
@@ -64,7 +64,7 @@ async fn put_directly(site: &Site, count: i32, days: i64) {
                 value: Some(value),
             })
         };
-        let record = FutureRecord::<(), _>::to(&site.name)
+        let record = FutureRecord::<(), _>::to(topic)
             .partition(number % 3)
             .timestamp(SystemClock::default().now().as_millis() - days * 86_400_000)
             .headers(attributes.into_iter().fold(OwnedHeaders::new(), add));
@@ -98,10 +98,69 @@ async fn a_group_without_offsets_continues_at_its_position() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_position_in_another_cluster_leaves_the_topic_new() {
+    let site: Site = Site::new(Broker::Kafka).await;
+    receive(&site, true, KEYS).await;
+    site.run("UPDATE relaybus_reports SET body = replace(body, 'relaybus-topic=', 'relaybus-topic=other')")
+        .await;
+    delete_group(&site).await;
+    site.send(KEYS).await;
+    receive(&site, false, KEYS).await;
+    assert_eq!(site.effects().await.len(), 2 * KEYS as usize);
+}
+
+/// The client commits no offset whose leader epoch is below that of its last commit.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_offsets_advance_after_a_stale_commit_with_a_later_leader_epoch() {
+    const TIMEOUT: Duration = Duration::from_secs(60);
+    let site: Site = Site::new(Broker::Kafka).await;
+    let client = |address: &str| -> BaseConsumer {
+        let mut config = ClientConfig::new();
+        config
+            .set("bootstrap.servers", address)
+            .set("group.id", &site.name)
+            .create()
+            .unwrap()
+    };
+    // The client has no setter for the epoch, and a single broker never changes it.
+    let (mock, mut all) = (MockCluster::new(1).unwrap(), TopicPartitionList::new());
+    mock.create_topic(&site.name, 3, 1).unwrap();
+    for partition in [0, 1, 2].repeat(3) {
+        mock.partition_leader(&site.name, partition, Some(1))
+            .unwrap();
+    }
+    put_directly(&mock.bootstrap_servers(), &site.name, 1, 0).await;
+    all.add_partition_range(&site.name, 0, 2);
+    all.set_all_offsets(Offset::Beginning).unwrap();
+    let reader: BaseConsumer = client(&mock.bootstrap_servers());
+    reader.assign(&all).unwrap();
+    assert_eq!(reader.iter().flatten().take(3).count(), 3);
+    let (mut stale, group) = (reader.position().unwrap(), client(&site.address));
+    stale.set_all_offsets(Offset::Offset(1_000)).unwrap();
+    group.commit(&stale, CommitMode::Sync).unwrap();
+
+    let member = site.member().await;
+    site.deliver(KEYS).await;
+    until("the offsets are committed", async || {
+        let committed = group
+            .committed_offsets(all.clone(), TIMEOUT)
+            .unwrap()
+            .to_topic_map();
+        committed
+            .into_values()
+            .filter_map(Offset::to_raw)
+            .sum::<i64>()
+            == i64::from(KEYS)
+    })
+    .await;
+    member.stop().await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_backup_without_a_position_gets_what_its_inbox_would_remember() {
     let mut site: Site = Site::new(Broker::Kafka).await;
     let backups = [site.back_up(), site.back_up()];
-    put_directly(&site, 1, 8).await;
+    put_directly(&site.address, &site.name, 1, 8).await;
     receive(&site, true, 30).await;
     assert_eq!(site.effects().await.len(), 33);
     let [first, second] = backups;
@@ -120,7 +179,7 @@ async fn the_position_in_a_deleted_topic_skips_nothing_in_its_successor() {
     receive(&site, true, KEYS).await;
     let backup = site.back_up();
     recreate_topic(&site).await;
-    put_directly(&site, KEYS, 0).await;
+    put_directly(&site.address, &site.name, KEYS, 0).await;
     let all = async |site: &Site| {
         let member = site.member().await;
         site.until_handled(-3 * KEYS..KEYS).await;

@@ -103,7 +103,8 @@ impl Site {
     async fn set_cursor(&self, minutes: u64) {
         let body: String = serde_json::to_string(&self.ago(minutes).await).unwrap();
         let state = &self.store.parts().state;
-        let write = state.write_state(StateKind::Announced, "", Some(&body), Existing::Replace);
+        let records = [("", &*body)];
+        let write = state.write_state(StateKind::Announced, &records, Existing::Replace);
         write.await.unwrap();
     }
 
@@ -116,7 +117,8 @@ impl Site {
             (StateKind::Announced, saved["cursor"].to_string()),
         ] {
             let state = &self.store.parts().state;
-            let write = state.write_state(kind, "", Some(&body), Existing::Replace);
+            let records = [("", &*body)];
+            let write = state.write_state(kind, &records, Existing::Replace);
             write.await.unwrap();
         }
     }

@@ -438,7 +438,8 @@ pub(crate) async fn an_erasing_handler_reads_only_the_markers_of_its_key(databas
         &store.parts().state,
         r#"{"key":"gone","delivery":"crm#e","hasErased":false}"#,
     );
-    let written = state.write_state(StateKind::Erasure, "other", Some(marker), Existing::Keep);
+    let records = [("other", marker)];
+    let written = state.write_state(StateKind::Erasure, &records, Existing::Keep);
     written.await.unwrap();
     bus.drain().await.unwrap();
     assert!(postponed.load(SeqCst) > 0);

@@ -212,7 +212,7 @@ impl Sessions {
             Durability::Full
         };
         // Going first after each publish would claim one event at a time. In line, a cycle claims what the writers ahead of it publish.
-        let role: Role = match may_be_undone && plan.is_some() && !session.last_claim.was_cut {
+        let role: Role = match plan.is_some() && !session.last_claim.was_cut {
             true => Role::Background,
             false => Role::Cycle,
         };
