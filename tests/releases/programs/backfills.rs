@@ -37,20 +37,10 @@ pub(crate) async fn publish_notes(store: impl EventStore) -> Result<RelayBus, Bo
     Ok(bus.any())
 }
 
-/// Subscribes a new handler, and abandons its backfill once that has stored a cursor. Without a declared `backfill`, release
-/// 0.12.0 begins one to adopt the events.
-pub(crate) async fn interrupt(
-    store: impl EventStore,
-    id: &str,
-    backfill: Option<Backfill>,
-) -> Result<(), BoxError> {
-    let (stalled, mut handler) = (
-        Arc::new(Notify::new()),
-        Handler::new(id, async |_: Envelope<Note>, _| {}),
-    );
-    if let Some(backfill) = backfill {
-        handler = handler.backfill(backfill);
-    }
+/// Subscribes a new handler, and abandons its backfill once that has stored a cursor.
+pub(crate) async fn interrupt(store: impl EventStore, id: &str) -> Result<(), BoxError> {
+    let stalled: Arc<Notify> = Arc::default();
+    let handler = Handler::new(id, async |_: Envelope<Note>, _| {}).backfill(Backfill::All);
     let stall = Stall(AtomicUsize::new(0), Arc::clone(&stalled));
     let bus = RelayBus::builder(Intercepted::new(store, stall))
         .dispatcher(DispatcherOptions::default().poll_interval("50ms"))

@@ -14,6 +14,7 @@ use relaybus::bus::{RelayBusBuilder, RetainPayloads, RetentionOptions};
 use relaybus::clock::Timestamp;
 use relaybus::event::{EventId, EventType, Priority, RawPayload};
 use relaybus::recurring::{Recurring, cron};
+use relaybus::store::subscriptions::Decision;
 use relaybus::store::{EventStore, Intercepted, Interceptor, Settled, Settlement, StoreSession};
 use relaybus::transport::ReceiveOutcome;
 use relaybus::{BoxError, Envelope, Error, Event, Handler, OnDead, RelayBus, RetryPolicy, Route};
@@ -77,7 +78,8 @@ pub async fn write<S: EventStore>(
     tick(open().await?).await?;
     receive_another_version(open().await?).await?;
     interrupt_the_backfill_of_a_route(open().await?, &api).await?;
-    crate::records::write(open).await?;
+    crate::records::write(&open).await?;
+    crate::marks::write(open).await?;
 
     for line in listing(&api).await? {
         println!("{line}");
@@ -110,9 +112,7 @@ async fn subscribe(worker: &RelayBus, api: &RelayBus) -> Result {
         EventType::from_static("parcel.shipped.v1"),
         api.admin().now().await?,
     );
-    let store = &api.store().parts().subscriptions;
-    store.add_subscriptions(&[unconfirmed]).await?;
-    Ok(())
+    put_subscription(api, unconfirmed).await
 }
 
 /// Leaves a parked key, a postponed delivery, both kinds of rate limit, and the audit log entries
@@ -290,10 +290,18 @@ async fn interrupt_the_backfill_of_a_route(store: impl EventStore, api: &RelayBu
 
 /// A handler that already has a ready subscription adopts no earlier events when it starts.
 async fn subscribe_without_adoption(api: &RelayBus, id: HandlerId, taken: EventType) -> Result {
-    let ready: [Subscription; 1] = [Subscription::new(id, taken, api.admin().now().await?)];
+    let new: Subscription = Subscription::new(id, taken, api.admin().now().await?);
+    put_subscription(api, new.stored(true, None)).await
+}
+
+async fn put_subscription(api: &RelayBus, one: Subscription) -> Result {
     let store = &api.store().parts().subscriptions;
-    store.add_subscriptions(&ready).await?;
-    store.confirm_subscriptions(&ready).await?;
+    store.prepare_handlers(&[one.handler.clone()]).await?;
+    let mut decide = |_, _: &str| Decision {
+        changed: vec![one.clone()],
+        concerns_publishers: true,
+    };
+    store.change_subscriptions(&mut decide).await?;
     Ok(store.advance_version().await?)
 }
 

@@ -5,6 +5,7 @@
 
 mod backfills;
 mod features;
+mod marks;
 mod records;
 mod vocabulary;
 mod writer;
@@ -13,7 +14,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use relaybus::store::EventStore;
-use relaybus::{Backfill, BoxError, DispatcherOptions, Envelope, Event, Handler, RelayBus};
+use relaybus::{BoxError, DispatcherOptions, Envelope, Event, Handler, RelayBus};
 use relaybus_stores::mongodb::MongoOptions;
 use relaybus_stores::{PostgresStore, SqliteStore};
 use serde::{Deserialize, Serialize};
@@ -108,8 +109,7 @@ async fn run(command: &str, store: impl EventStore + Clone, name: String) -> Res
         "publish" => publish(store).await,
         "interrupt-backfills" => {
             let _publisher: RelayBus = backfills::publish_notes(store.clone()).await?;
-            backfills::interrupt(store.clone(), "adopting", None).await?;
-            backfills::interrupt(store, "declared", Some(Backfill::All)).await?;
+            backfills::interrupt(store, "declared").await?;
             // The MongoDB driver can panic if a client is dropped while the runtime shuts down.
             std::process::exit(0)
         }

@@ -1,4 +1,4 @@
-//! Adds the records that buses keep about a store to the second store. `features.rs` runs it last.
+//! Adds the records that buses keep about a store to the second store. `features.rs` runs it.
 
 use relaybus::admin::Action;
 use relaybus::bus::RetentionOptions;
@@ -26,7 +26,7 @@ pub async fn write<S: EventStore>(open: impl AsyncFn() -> Result<S>) -> Result {
     Ok(())
 }
 
-/// Leaves the backfill in which `couriers` adopted two events, the dead letter `parcel-lost`, and its `DeadLettered` event.
+/// Leaves the dead letter `parcel-lost`, and its `DeadLettered` event.
 async fn adopt_and_announce(store: impl EventStore, api: &RelayBus) -> Result {
     for (id, key) in [("parcel-lost", "parcels"), ("parcel-erased", "forgotten")] {
         api.publish_detached(Parcel {}).id(id).key(key).await?;

@@ -1,4 +1,4 @@
-//! The event types, the stubs and the listing that `features.rs` and `records.rs` share with the data tests.
+//! The event types, the stubs and the listing that the writers of the second store share with the data tests.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
@@ -8,7 +8,7 @@ use relaybus::event::Priority;
 use relaybus::seal::Sealer;
 use relaybus::store::{DeliveryQuery, EventQuery, EventStore};
 use relaybus::transport::{Inbox, SendRequest, Transport};
-use relaybus::{BoxError, Envelope, Event, RelayBus};
+use relaybus::{BoxError, Envelope, Event, Handler, RelayBus};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
@@ -39,6 +39,23 @@ pub(crate) struct Note {}
 #[derive(Event, Serialize, Deserialize)]
 #[event("parcel.sent.v1")]
 pub(crate) struct Parcel {}
+
+#[derive(Event, Serialize, Deserialize)]
+#[event("crate.weighed.v1")]
+pub(crate) struct Weighed {}
+
+#[derive(Event, Serialize, Deserialize)]
+#[event("crate.labelled.v1")]
+pub(crate) struct Labelled {}
+
+#[derive(Event, Serialize, Deserialize)]
+#[event("crate.loaded.v1")]
+pub(crate) struct Loaded {}
+
+/// A handler that needs an answer about past events, because only one of its types has another handler.
+pub(crate) fn of_both_types() -> Handler {
+    Handler::raw("ledger", [Weighed::TYPE, Labelled::TYPE], |_, _| async {})
+}
 
 #[derive(Event, Serialize, Deserialize)]
 #[event("secret.stored.v1")]

@@ -19,7 +19,7 @@ use serde_json::Value;
 pub(crate) use self::vocabulary::PREFIX;
 use self::vocabulary::{Call, Changed, Mail, Mirror, Note, Secret, Text, listing};
 use crate::scenario::act;
-use crate::{read, records, recurring, routes};
+use crate::{marks, read, records, recurring, routes};
 
 /// The ids of the events that each handler has handled, in order.
 type Calls = Arc<Mutex<BTreeMap<&'static str, Vec<String>>>>;
@@ -38,6 +38,9 @@ pub(crate) async fn run(store: impl EventStore + Clone, release: &str, store_nam
         .map(|line| line.parse().unwrap())
         .collect();
     assert_eq!(listing(&bus).await.unwrap(), expected);
+    if marks::are_in(release) {
+        marks::run(store.clone()).await;
+    }
     if release != "0.3.0" {
         assert_eq!(bus.admin().action(5).await.unwrap().skipped, 2);
         recurring::continue_schedule(&bus).await;

@@ -6,6 +6,7 @@
 )]
 
 mod features;
+mod marks;
 #[cfg(feature = "postgres")]
 mod migrator;
 #[cfg(feature = "mongodb")]

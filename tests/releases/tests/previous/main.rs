@@ -27,7 +27,7 @@ use std::sync::{Arc, LazyLock, Mutex};
 use std::time::Duration;
 
 use relaybus::store::EventStore;
-use relaybus::{Backfill, DispatcherOptions, Envelope, Event, Handler, RelayBus};
+use relaybus::{DispatcherOptions, Envelope, Event, Handler, RelayBus};
 use relaybus_releases::PostgresDatabase;
 use relaybus_servers::mongodb::Mongodb;
 use relaybus_servers::wait::Wait;
@@ -142,9 +142,7 @@ async fn upgrade_and_roll_back<S: EventStore + Clone>(url: &str, open: impl Asyn
     traffic
         .until("the new worker handles events", has_worked)
         .await;
-    for id in ["adopting", "declared"] {
-        backfills::finish(store.clone(), id).await.unwrap();
-    }
+    backfills::finish(store.clone(), "declared").await.unwrap();
 
     // Kill the old worker between a handler's write and its commit. The kill runs concurrently with publishing, because
     // on SQLite the hanging handler blocks the publishers.
@@ -159,8 +157,7 @@ async fn upgrade_and_roll_back<S: EventStore + Clone>(url: &str, open: impl Asyn
 
     // Roll back the deployment: restarted processes of the old release must handle the events that the new release
     // published.
-    let interrupted = backfills::interrupt(store.clone(), "newer", Some(Backfill::All));
-    interrupted.await.unwrap();
+    backfills::interrupt(store.clone(), "newer").await.unwrap();
     new.stop().await.unwrap();
     old.stop().await;
     traffic.publish_round().await;
