@@ -104,6 +104,12 @@ impl Positions {
         self.save(records, &stored).await.map(|()| true)
     }
 
+    /// Whether the records, as this member knows them, differ from these offsets.
+    pub(super) fn differ_from(&self, offsets: &TopicPartitionList, member: &Member) -> bool {
+        let records: Vec<Record> = self.records_of(offsets, member);
+        (records.iter()).any(|one| lock(&self.known).get(&one.key()) != Some(one))
+    }
+
     /// Writes the changed records at once, because a failover between the check and a write would go unnoticed.
     async fn save(&self, records: Vec<Record>, stored: &Records) -> Result<()> {
         let changed = (records.iter()).filter(|one| stored.get(&one.key()) != Some(one));

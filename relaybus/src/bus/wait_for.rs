@@ -21,6 +21,7 @@ use crate::text::Escaped;
 const FIRST_CHECK_TIMEOUT: Duration = Duration::from_secs(1);
 /// The first and the longest pause of a call that cannot read the subscriptions, because the store is unavailable.
 const OUTAGE_PAUSES: [Duration; 2] = [Duration::from_millis(250), Duration::from_secs(2)];
+const INSIDE_TRANSACTION: &str = "`wait_for` was called inside a transaction that must end before the handler can finish: return the receipt from the transaction, and wait after the commit";
 
 impl<S: EventStore> RelayBus<S> {
     /// Waits until the handler or route with the id `handler` has finished the event of `receipt`, or until `timeout` has passed.
@@ -63,25 +64,18 @@ fn boxed<'a>(
     Box::pin(async move {
         let (handler, timeout): (HandlerId, Duration) = (handler?, timeout?);
         crate::task::check_runtime()?;
-        let was_published_here =
-            (receipt.transaction).is_some_and(|own| transaction_around() == Some(own));
-        // The publish may have used another transaction, which has committed.
-        let is_stored = async || {
-            matches!(
-                read_one(engine.store.admin(), &receipt.id).await,
-                Ok(Some(_))
-            )
-        };
-        if (engine.store.backend().database()).is_some_and(Database::is_around)
-            || was_published_here && !is_stored().await
-        {
-            return Err(Error::lifecycle(
-                "`wait_for` was called inside a transaction that must end before the handler can finish: return the receipt from the transaction, and wait after the commit",
-            ));
+        if (engine.store.backend().database()).is_some_and(Database::is_around) {
+            return Err(Error::lifecycle(INSIDE_TRANSACTION));
         }
         let (sender, mut results) = mpsc::unbounded_channel();
         let checked = Notify::new();
         let ended = async {
+            // The publish may have used another transaction than the enclosing one, and that may have committed.
+            if (receipt.transaction).is_some_and(|own| transaction_around() == Some(own))
+                && let Ok(None) = read_one(engine.store.admin(), &receipt.id).await
+            {
+                return Err(Error::lifecycle(INSIDE_TRANSACTION));
+            }
             let [mut pause, longest] = OUTAGE_PAUSES;
             while let Err(error) = require_taker(engine, receipt, &handler).await {
                 if !error.is_transient() {

@@ -42,8 +42,7 @@ pub trait InboxMemory: Send + Sync {
 pub struct Witness {
     /// The event's id, and then its alias.
     pub ids: Vec<EventId>,
-    /// `None` for a duplicate, whose stored copy can have another source.
-    pub source: Option<Arc<str>>,
+    pub(crate) source: Arc<str>,
     /// When the event was stored.
     pub stored_at: Timestamp,
 }
@@ -56,14 +55,14 @@ impl Witness {
         new.allow_alias();
         Self {
             ids: [new.envelope.id].into_iter().chain(new.alias).collect(),
-            source: Some(new.envelope.source),
+            source: new.envelope.source,
             stored_at,
         }
     }
 
     pub(crate) fn is(&self, stored: &Envelope) -> bool {
         match self.ids.iter().position(|id| *id == stored.id) {
-            Some(0) => self.source.as_ref().is_none_or(|own| *own == stored.source),
+            Some(0) => self.source == stored.source,
             alias => alias.is_some(),
         }
     }

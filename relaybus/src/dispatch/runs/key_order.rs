@@ -114,7 +114,7 @@ impl Runs {
     }
 
     /// Divides the runs of a handler with `batch` among as few slots as fill its batches.
-    fn start_batches(&mut self, handler: usize, mut runs: Vec<(ActiveRun, &mut Run)>) {
+    fn start_batches(&mut self, handler: usize, runs: Vec<(ActiveRun, &mut Run)>) {
         let batch = runs
             .first()
             .and_then(|(active, _)| active.spec.batch.as_ref());
@@ -129,9 +129,6 @@ impl Runs {
             self.filling.begun(handler, self.cx.monotonic());
         }
         let share = size.max(deliveries.div_ceil(slots));
-        for (active, _) in &mut runs {
-            active.batch_size = Some(share.min(deliveries));
-        }
         let mut runs = runs.into_iter().peekable();
         for slots_left in (0..slots).rev() {
             let mut taken: usize = 0;
@@ -171,6 +168,11 @@ impl Runs {
             }
             self.in_slots += 1;
             members.extend(deliveries.drain(..).map(|claimed| Member { run, claimed }));
+        }
+        for member in members.iter().filter(|_| slot.is_some()) {
+            if let Some(active) = self.in_flight.get_mut(member.run) {
+                active.batch_size = Some(members.len());
+            }
         }
         self.submit(members)
     }
