@@ -10,6 +10,13 @@ use super::{Assignment, Shared};
 use crate::engine::{DispatcherOptions, Engine, Wake};
 
 /// The dispatcher's settings, and its handles to the bus and the slots. No field is replaced while the dispatcher lives.
+///
+/// | Handle | What a part may change through it |
+/// | --- | --- |
+/// | `engine` | The store and the estimate of its time, and whoever learns of results: the observers, the waiters, other dispatchers and the records of health |
+/// | `board` | What the slots obey: their queue, the lease's deadline, the shutdown, the pauses and the rates. The loop also collects their reports |
+/// | `shared` | What the dispatchers of one bus have in common |
+/// | `wake` | The pending wake-ups, which the claims take |
 pub(super) struct Context {
     pub(super) engine: Arc<Engine>,
     pub(super) shared: Arc<Shared>,
