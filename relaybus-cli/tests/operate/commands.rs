@@ -243,7 +243,7 @@ fn the_schema_upgrade_script_stops_at_a_failed_step() {
         "ALTER TABLE {schema}.away RENAME TO relaybus_sessions"
     ));
     sh(0, upgrade);
-    assert_eq!(version(), "5\n");
+    assert_eq!(version(), "6\n");
 }
 
 #[test]

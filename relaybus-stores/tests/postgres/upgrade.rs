@@ -25,7 +25,7 @@ const DUMP: &str = "BEGIN ISOLATION LEVEL REPEATABLE READ; SET application_name 
 /// The state after an upgrade from revision 4 has applied only the changes that the code requires.
 const WITHOUT_INDEXES: &str = "DROP INDEX @events_age, @sessions_expiry, @deliveries_returned";
 const REVISION_5: &str = "ALTER TABLE @events DROP xid; ALTER TABLE @subscriptions DROP details; \
-    ALTER TABLE @deliveries DROP announced; UPDATE @meta SET value = 5 WHERE name = 'revision'";
+    ALTER TABLE @deliveries DROP announced; UPDATE @meta SET value = 5 WHERE name IN ('version', 'revision')";
 /// The index that `events_age` replaces.
 const BRIN: &str = "CREATE INDEX relaybus_events_created ON @events USING brin (created_at)";
 /// The timeout that fails a test if startup is blocked by an open transaction.

@@ -15,7 +15,7 @@ use crate::engine::{DispatcherOptions, Engine, Wake};
 /// | --- | --- |
 /// | `engine` | The store and the estimate of its time, and whoever learns of results: the observers, the waiters, other dispatchers and the records of health |
 /// | `board` | What the slots obey: their queue, the lease's deadline, the shutdown, the pauses and the rates. The loop also collects their reports |
-/// | `shared` | What the dispatchers of one bus have in common |
+/// | `shared` | What the dispatchers of one bus have in common, and the poison isolation that all buses of the process share |
 /// | `wake` | The pending wake-ups, which the claims take |
 pub(super) struct Context {
     pub(super) engine: Arc<Engine>,

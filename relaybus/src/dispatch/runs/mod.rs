@@ -30,6 +30,7 @@ pub(super) struct Runs {
     /// Dropping these handles aborts the running handlers.
     _slots: Vec<AbortOnDrop>,
     pub(super) in_flight: InFlight,
+    /// Also changes the state of the process: it can pause or wake the dispatchers of other buses.
     pub(super) poison: PoisonIsolation,
     pub(super) filling: Filling,
     /// Exists only for a handler with `global_rate`.
