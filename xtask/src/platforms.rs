@@ -9,6 +9,7 @@ use std::process::{Command, Stdio};
 use relaybus_servers::{Folder, is_root};
 use serde_json::Value;
 
+use crate::release::NEED_FREE_CORES;
 use crate::tally::Tally;
 use crate::test_command::{counted, finished, with_large_inputs};
 use crate::{Outcome, child, workspace};
@@ -110,10 +111,12 @@ fn run_in_clone(tally: &mut Tally) -> Outcome {
     finished(&mut program("quickstart"))?;
     finished(program("quickstart").args(["--times", "2", "--workers", "2"]))?;
     let mut notes = Vec::new();
-    for name in TESTS {
-        // A laptop runs this many tests at once, and they share the limit of open files.
+    // A laptop runs this many tests at once, and they share the limit of open files.
+    let together = TESTS.map(|name| (name, vec!["--test-threads=10", "--skip", NEED_FREE_CORES]));
+    let alone = ("sqlite", vec!["--test-threads=1", NEED_FREE_CORES]);
+    for (name, arguments) in together.into_iter().chain([alone]) {
         let mut tests = program(name);
-        tests.args(["--quiet", "--test-threads=10"]);
+        tests.arg("--quiet").args(arguments);
         let ended = child::run(&mut tests)?;
         notes.push(format!("{name}: {}", counted(ended, tally)?));
     }

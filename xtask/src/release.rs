@@ -275,6 +275,10 @@ const NEED_NEWER_POSTGRES: [&str; 2] = [
 /// stream.
 const WAKES_TWICE: &str = "a_commit_wakes_once_or_not_at_all";
 
+/// SQLite's tests of a race between a handler and publishers. A worker that waits for a core misses its turns, so they cannot run
+/// beside many other tests.
+pub(crate) const NEED_FREE_CORES: &str = "keeping_up::";
+
 /// The store tests that also run during MongoDB chunk migrations. Tests that keep a transaction open are left out,
 /// because a migration would wait for that transaction and block their other commands.
 const BESIDE_MIGRATIONS: [&str; 3] = [
@@ -477,7 +481,11 @@ fn in_large_fleets(tally: &mut Tally) -> Outcome {
 /// Runs the tests in [`FULL_SIZES`] with more data, seeds or time than in the full suite.
 fn at_full_size(tally: &mut Tally) -> Outcome {
     let suite = |(target, filter, variable, value): (&str, &str, &str, &str)| {
-        Suite::only(target, filter).with(variable, value)
+        let mut suite: Suite = Suite::only(target, filter).with(variable, value);
+        // None of the variables affects these tests.
+        let skipped = ["--skip", NEED_FREE_CORES].into_iter();
+        suite.command.args(skipped.filter(|_| target == "sqlite"));
+        suite
     };
     Servers::start(&["mongodb"])?.run(FULL_SIZES.map(suite).into(), tally)
 }
