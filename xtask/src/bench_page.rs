@@ -156,7 +156,7 @@ mod tests {
     use crate::workspace;
 
     /// The phrases in the root README that quote a benchmark result, each with its result file.
-    const HEADLINES: [(&str, &str); 9] = [
+    const HEADLINES: [(&str, &str); 11] = [
         (
             "postgres-headline-variants",
             "{{webhooks, combined: relaybus, WAL bytes}} bytes of WAL per event, and riverqueue {{webhooks, combined: riverqueue, WAL bytes}}",
@@ -188,6 +188,14 @@ mod tests {
         (
             "postgres-headline-batches",
             "{{unique-keys-unanalyzed, handle: relaybus-batch}} | {{unique-keys-unanalyzed, handle: relaybus-batch / obix}} times",
+        ),
+        (
+            "sqlite-headline-combined",
+            "{{unique-keys, combined: relaybus}} | {{unique-keys, combined: relaybus / gears-high-throughput}} times as fast as Gears with `high_throughput`, and {{slow-syncs, combined: relaybus / gears-high-throughput}} times",
+        ),
+        (
+            "sqlite-headline-combined",
+            "{{unique-keys, combined: relaybus-grouped-shared}} | {{unique-keys, combined: relaybus-grouped-shared / gears-high-throughput}} times as fast as Gears, and {{slow-syncs, combined: relaybus-grouped-shared / gears-high-throughput}} times",
         ),
         (
             "sqlite-headline",
