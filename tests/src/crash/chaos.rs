@@ -22,6 +22,8 @@ const DRAIN: Duration = Duration::from_secs(120);
 /// The journal must grow by this many bytes (about fifty handler calls) between two faults, so that a slow machine
 /// makes progress. Waiting for that at most doubles the length of a test run.
 const WORK: u64 = 8_000;
+/// How much longer a run may last on a machine so busy that no publisher has set a timer.
+const TIMER_PATIENCE: Duration = Duration::from_mins(5);
 /// The maximum number of violations or stuck deliveries that a failure report lists.
 const TOLD: usize = 8;
 
@@ -171,8 +173,16 @@ fn harm<B: Base>(
     // The server restarts a few times in each run.
     let mut restart = Instant::now() + settings.duration / 4;
     let (mut written, mut spare) = (0, settings.duration);
-    // Faults are chosen at random, and a run that killed no worker would prove nothing.
-    while Instant::now() < end || fleet.counts.killed_workers == 0 || must_deploy {
+    let uses_timers: bool = features(settings.seed).timers;
+    let awaits_timer = |fleet: &Fleet, end: Instant| {
+        uses_timers && !fleet.has_set_a_timer() && Instant::now() < end + TIMER_PATIENCE
+    };
+    // Faults are chosen at random, and a run that killed no worker or set no timer would prove nothing.
+    while Instant::now() < end
+        || fleet.counts.killed_workers == 0
+        || must_deploy
+        || awaits_timer(fleet, end)
+    {
         std::thread::sleep(LOOK);
         fleet.look(Duration::from_millis(rng.u64(10..600)))?;
         fleet.let_go_on(false);

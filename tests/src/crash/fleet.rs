@@ -156,6 +156,10 @@ impl Fleet {
         self.running(Role::Worker).into_iter().map(of).sum()
     }
 
+    pub(super) fn has_set_a_timer(&self) -> bool {
+        self.folder.join(super::timers::WAS_SET).exists()
+    }
+
     /// Bytes of the journal: a measure of the work that was done.
     pub(super) fn written(&self) -> std::io::Result<u64> {
         Ok(std::fs::metadata(self.folder.join("journal"))?.len())

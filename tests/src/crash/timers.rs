@@ -18,6 +18,8 @@ use super::{Base, Process};
 
 /// The beginning of every timer's name, and therefore of every record.
 pub(super) const PREFIX: &str = "timer/";
+/// A file in the test's folder, which exists once a publisher has committed a timer.
+pub(super) const WAS_SET: &str = "timer-was-set";
 
 /// How many timers were `published`, `replaced` and `cancelled`.
 pub(super) type Ends = BTreeMap<&'static str, usize>;
@@ -35,7 +37,8 @@ pub(super) async fn change<B: Base>(
     let event = || Tallied { name: name.clone() };
     let mut transaction = bus.begin().await?;
     let tx: &mut Connection<B> = B::connection(transaction.store_transaction());
-    let record: String = if rng.u32(..3) == 0 {
+    let cancels: bool = rng.u32(..3) == 0;
+    let record: String = if cancels {
         format!(
             "{name} {number} cancel {}",
             bus.cancel_timer(tx, &name).await?
@@ -61,6 +64,9 @@ pub(super) async fn change<B: Base>(
         .await?;
     if rng.u32(..6) > 0 {
         transaction.commit().await?;
+        if !cancels {
+            std::fs::write(me.folder.join(WAS_SET), "")?;
+        }
     }
     Ok(())
 }
