@@ -482,9 +482,10 @@ fn in_large_fleets(tally: &mut Tally) -> Outcome {
 fn at_full_size(tally: &mut Tally) -> Outcome {
     let suite = |(target, filter, variable, value): (&str, &str, &str, &str)| {
         let mut suite: Suite = Suite::only(target, filter).with(variable, value);
-        // None of the variables affects these tests.
-        let skipped = ["--skip", NEED_FREE_CORES].into_iter();
-        suite.command.args(skipped.filter(|_| target == "sqlite"));
+        if target == "sqlite" {
+            // None of the variables affects these tests.
+            suite.command.args(["--skip", NEED_FREE_CORES]);
+        }
         suite
     };
     Servers::start(&["mongodb"])?.run(FULL_SIZES.map(suite).into(), tally)
