@@ -13,8 +13,8 @@
 
 use std::time::Duration;
 
-use rdkafka::consumer::{Consumer, StreamConsumer};
-use rdkafka::error::KafkaResult;
+use rdkafka::consumer::{CommitMode, Consumer, StreamConsumer};
+use rdkafka::error::{KafkaError, KafkaResult, RDKafkaErrorCode as Code};
 use rdkafka::{Offset, TopicPartitionList};
 use relaybus::Result;
 use relaybus::clock::{Clock, SystemClock, Timestamp};
@@ -26,6 +26,9 @@ use super::topic_ids::tracked_label;
 
 /// A purge can delete the inbox's oldest events before the group has read them again.
 const PURGE_MARGIN: Duration = Duration::from_mins(10);
+
+/// The error that stops a consumer which has restored the group's offsets. `offsets.rs` says why it cannot seek to them.
+pub(super) const OFFSETS_RESTORED: KafkaError = KafkaError::MessageConsumption(Code::NoOffset);
 
 /// What the store says when partitions are assigned.
 pub(super) struct Recorded {
@@ -47,12 +50,15 @@ impl Recorded {
     }
 
     /// Applies the module's table to the group's committed offsets, and returns what to warn of. It blocks.
+    ///
+    /// It fails with [`OFFSETS_RESTORED`] after it has committed the records of partitions without an offset.
     pub(super) fn correct(
         &self,
         consumer: &StreamConsumer<Member>,
         starts: &TopicPartitionList,
     ) -> KafkaResult<Vec<String>> {
-        let mut warnings: Vec<String> = Vec::new();
+        let (mut warnings, mut missing) = (Vec::new(), TopicPartitionList::new());
+        let ids = &consumer.context().topic_ids;
         for mut start in starts.elements() {
             let (topic, number) = (start.topic().to_owned(), start.partition());
             let record: Option<&Record> = self.records.get(&Partition::new(&topic, number));
@@ -60,13 +66,11 @@ impl Recorded {
             else {
                 if start.offset() == Offset::Invalid
                     && let Some(record) = record
-                    && consumer
-                        .context()
-                        .topic_ids
-                        .is_current(&topic, &record.label)
-                        == Some(true)
+                    && ids.is_current(&topic, &record.label) == Some(true)
                 {
-                    start.set_offset(Offset::Offset(record.offset))?;
+                    let mut restored = missing.add_partition(&topic, number);
+                    restored.set_offset(Offset::Offset(record.offset))?;
+                    ids.label(&mut restored, true);
                 }
                 continue;
             };
@@ -85,6 +89,10 @@ impl Recorded {
                 // The element keeps the commit's leader epoch, so the seek still detects a truncated log.
                 start.set_offset(Offset::Offset(recorded))?;
             }
+        }
+        if missing.count() > 0 {
+            consumer.commit(&missing, CommitMode::Sync)?;
+            return Err(OFFSETS_RESTORED);
         }
         Ok(warnings)
     }

@@ -1,5 +1,6 @@
 //! Where a Kafka member starts, for each state of the group's offset and the store's record.
 
+use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::SeqCst};
 use std::time::Duration;
@@ -12,9 +13,12 @@ use relaybus_transports::kafka::rdkafka::consumer::{BaseConsumer, CommitMode, Co
 use relaybus_transports::kafka::rdkafka::message::{Header, OwnedHeaders};
 use relaybus_transports::kafka::rdkafka::mocking::MockCluster;
 use relaybus_transports::kafka::rdkafka::producer::{FutureProducer, FutureRecord};
+use relaybus_transports::kafka::rdkafka::types::{RDKafkaApiKey, RDKafkaRespErr};
 use relaybus_transports::kafka::rdkafka::{ClientConfig, Offset, TopicPartitionList};
 
-use super::site::{Broker, KEYS, Scanned, Site, create_topic, kafka_admin, start, until};
+use super::site::{
+    Broker, KEYS, Scanned, Site, create_topic, kafka_admin, start, transport, until,
+};
 
 /// What retention does, after which the inbox no longer drops a repeated event.
 const FORGET: &str = "DELETE FROM relaybus_events";
@@ -43,11 +47,11 @@ async fn recreate_topic(site: &Site) {
     create_topic(&site.address, &site.name).await;
 }
 
-/// Puts `count` events into each partition, with negative numbers and a record time that lies `days` back.
-async fn put_directly(address: &str, topic: &str, count: i32, days: i64) {
+/// Spreads events over the partitions, with the negated `numbers` and a record time that lies `days` back.
+async fn put_directly(address: &str, topic: &str, numbers: RangeInclusive<i32>, days: i64) {
     let mut config = ClientConfig::new();
     let producer: FutureProducer = config.set("bootstrap.servers", address).create().unwrap();
-    for number in 1..=3 * count {
+    for number in numbers {
         let (id, body) = (
             format!("direct-{number}"),
             format!(r#"{{"key":-1,"number":-{number}}}"#),
@@ -97,6 +101,36 @@ async fn a_group_without_offsets_continues_at_its_position() {
     }
 }
 
+/// The client looks up the beginning 100 ms after it has found no offset. At this round-trip time, which a mock cluster provides,
+/// a seek to the position would coincide with that lookup, and the client would go back half a second later.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_group_without_offsets_repeats_nothing_from_a_distant_broker() {
+    let (site, mock) = (Site::new(Broker::Kafka).await, MockCluster::new(1).unwrap());
+    let address: String = mock.bootstrap_servers();
+    let member = || site.member_with(transport(Broker::Kafka, &address, &site.name));
+    let deliver = async |round: i32| {
+        put_directly(&address, &site.name, 3 * round - 2..=3 * round, 0).await;
+        site.until_handled(-3 * round..0).await;
+    };
+    mock.create_topic(&site.name, 3, 1).unwrap();
+    let rejections = [RDKafkaRespErr::RD_KAFKA_RESP_ERR_INVALID_COMMIT_OFFSET_SIZE; 10_000];
+    mock.request_errors(RDKafkaApiKey::OffsetCommit, &rejections);
+    let first = member().await;
+    deliver(1).await;
+    first.stop().await.unwrap();
+    site.run(FORGET).await;
+
+    mock.clear_request_errors(RDKafkaApiKey::OffsetCommit);
+    mock.broker_round_trip_time(1, Duration::from_millis(75))
+        .unwrap();
+    let second = member().await;
+    for round in 2..=5 {
+        deliver(round).await;
+    }
+    second.stop().await.unwrap();
+    assert_eq!(site.effects().await.len(), 15);
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_position_in_another_cluster_leaves_the_topic_new() {
     let site: Site = Site::new(Broker::Kafka).await;
@@ -129,7 +163,7 @@ async fn the_offsets_advance_after_a_stale_commit_with_a_later_leader_epoch() {
         mock.partition_leader(&site.name, partition, Some(1))
             .unwrap();
     }
-    put_directly(&mock.bootstrap_servers(), &site.name, 1, 0).await;
+    put_directly(&mock.bootstrap_servers(), &site.name, 1..=3, 0).await;
     all.add_partition_range(&site.name, 0, 2);
     all.set_all_offsets(Offset::Beginning).unwrap();
     let reader: BaseConsumer = client(&mock.bootstrap_servers());
@@ -160,7 +194,7 @@ async fn the_offsets_advance_after_a_stale_commit_with_a_later_leader_epoch() {
 async fn a_backup_without_a_position_gets_what_its_inbox_would_remember() {
     let mut site: Site = Site::new(Broker::Kafka).await;
     let backups = [site.back_up(), site.back_up()];
-    put_directly(&site.address, &site.name, 1, 8).await;
+    put_directly(&site.address, &site.name, 1..=3, 8).await;
     receive(&site, true, 30).await;
     assert_eq!(site.effects().await.len(), 33);
     let [first, second] = backups;
@@ -179,7 +213,7 @@ async fn the_position_in_a_deleted_topic_skips_nothing_in_its_successor() {
     receive(&site, true, KEYS).await;
     let backup = site.back_up();
     recreate_topic(&site).await;
-    put_directly(&site.address, &site.name, KEYS, 0).await;
+    put_directly(&site.address, &site.name, 1..=3 * KEYS, 0).await;
     let all = async |site: &Site| {
         let member = site.member().await;
         site.until_handled(-3 * KEYS..KEYS).await;
