@@ -88,8 +88,8 @@ async fn a_group_that_starts_at_the_end_skips_records_only_on_its_first_start() 
     transport.close().await.unwrap();
 }
 
-/// At these round-trip times, the seek to the end coincides with the client's own lookup of the beginning, which it
-/// sends 100 ms after it has found no offset. A mock cluster provides them.
+/// At some of these round-trip times, the seek to the end would coincide with the client's own lookup of the beginning,
+/// which it sends 100 ms after it has found no offset. A mock cluster provides them.
 #[tokio::test]
 async fn a_group_that_starts_at_the_end_skips_the_history_of_a_distant_broker() {
     let start = async |round_trip: Duration, fetch_wait: &str| {
@@ -110,7 +110,7 @@ async fn a_group_that_starts_at_the_end_skips_the_history_of_a_distant_broker() 
         transport.close().await.unwrap();
         assert_eq!(heard.ids(), ["later", "last"]);
     };
-    let round_trips = [35, 40, 45].map(Duration::from_millis);
+    let round_trips = [24, 28, 32, 36, 40].map(Duration::from_millis);
     let starts = round_trips.map(|time| ["50", "500"].map(|fetch_wait| start(time, fetch_wait)));
     join_all(starts.into_iter().flatten()).await;
 }
