@@ -19,6 +19,7 @@ use rdkafka::{Offset, TopicPartitionList};
 use relaybus::Result;
 use relaybus::clock::{Clock, SystemClock, Timestamp};
 
+use super::permissions::Access;
 use super::positions::{Positions, Record, Records};
 use super::producer::ANSWER_TIME;
 use super::rebalance::{Member, Partition};
@@ -56,6 +57,7 @@ impl Recorded {
         &self,
         consumer: &StreamConsumer<Member>,
         starts: &TopicPartitionList,
+        access: &Access,
     ) -> KafkaResult<Vec<String>> {
         let (mut warnings, mut missing) = (Vec::new(), TopicPartitionList::new());
         let ids = &consumer.context().topic_ids;
@@ -68,9 +70,13 @@ impl Recorded {
                     && let Some(record) = record
                     && ids.is_current(&topic, &record.label) == Some(true)
                 {
-                    let mut restored = missing.add_partition(&topic, number);
-                    restored.set_offset(Offset::Offset(record.offset))?;
-                    ids.label(&mut restored, true);
+                    start.set_offset(Offset::Offset(record.offset))?;
+                    // One forbidden topic would fail the whole commit.
+                    if record.offset > 0 && !access.forbids(&topic) {
+                        let mut restored = missing.add_partition(&topic, number);
+                        restored.set_offset(start.offset())?;
+                        ids.label(&mut restored, true);
+                    }
                 }
                 continue;
             };
