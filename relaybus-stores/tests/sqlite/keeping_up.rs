@@ -137,7 +137,7 @@ async fn assert_keeps_up(role: &str) {
         // Eight publishers then share each commit, which earns all the credit that the worker can hold. So it cannot make up for a
         // call that a busy machine has made slow. Without precedence, it would still handle fewer than a sixth.
         let has_no_reserve: bool = has_slow_syncs && role.contains("detached");
-        // The worker's breaks alone then leave about 200 events.
+        // Beside a pool on a slow disk, the worker's breaks alone leave about 200 events.
         let has_long_breaks: bool = has_slow_syncs && role.contains("pool");
         let max_backlog: i64 = if has_no_reserve || has_long_breaks {
             EVENTS / 2
